@@ -9,9 +9,11 @@ import math
 import os
 import random
 import shutil
+import sys
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -99,12 +101,15 @@ class NodeBuilder:
         post_to_loop: Callable[..., object],
         on_checkpoint: Callable[[float], None],
         on_corrupt: Callable[[DamagedStore, bool], None],
+        on_disk_measured: Callable[[], object],
+        on_history_gap: Callable[[], object],
     ) -> None:
         self._config = config
         self._directory = directory
         self._tick_s = tick_s(config)
         storage, limits = config.storage, config.limits
         self.memory = memory = MemoryBudget.of(limits.memory_bytes)
+        self.archive: LogArchive | None = None
         pending = pending_install(directory.store_path, storage.verify_bytes)
         if pending is not None:
             # A crash interrupted a snapshot installation. First restart the log after the snapshot, then replace the
@@ -128,8 +133,8 @@ class NodeBuilder:
         )
         if copy is not None:
             postgres.rebuild_store_if_lost(self.store, copy, directory)
-        self.disk = DiskSpace(self.store)
-        self.history_files = self._open_history(post_to_loop)
+        self.disk = DiskSpace(self.store, partial(post_to_loop, on_disk_measured))
+        self.history_files = self._open_history(post_to_loop, on_history_gap)
         self.machine = StateMachine(
             self.store,
             self._checkpoint_policy(has_mirror=copy is not None),
@@ -184,11 +189,12 @@ class NodeBuilder:
             keep_above=keep_above,
             keep_bytes=min(RECOVERED_LOG_BYTES, self.memory.queue_bytes),
             recycle_bytes=recycle_bytes,
+            first_retained_segment=lambda: sys.maxsize if self.archive is None else self.archive.next_segment,
             restart_at=restart_at,
             awaits_snapshot=self._directory.awaits_snapshot,
         )
 
-    def _open_history(self, post_to_loop: Callable[..., object]) -> HistoryFiles | None:
+    def _open_history(self, post_to_loop: Callable[..., object], on_gap: Callable[[], object]) -> HistoryFiles | None:
         history, path = self._config.history, self._directory.history_path
         if not history.disk_bytes:
             if path.exists():
@@ -204,7 +210,7 @@ class NodeBuilder:
             return None
         return HistoryFiles(
             path, self.store.meta.revision,
-            limit_bytes=history.disk_bytes, age_s=history.disk_age_s, post_to_loop=post_to_loop,
+            limit_bytes=history.disk_bytes, age_s=history.disk_age_s, post_to_loop=post_to_loop, on_gap=on_gap,
         )  # fmt: skip
 
     def _open_archive(self) -> LogArchive | None:
@@ -219,7 +225,6 @@ class NodeBuilder:
             interval_s=backup.archive_interval_s,
         )
         archive.begin(self._directory.wal_path, self.log.first_segment)
-        self.log.first_retained_segment = lambda: archive.next_segment
         return archive
 
     def _ticks(self, milliseconds: float) -> int:

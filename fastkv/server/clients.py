@@ -36,22 +36,17 @@ class Clients:
     def __init__(
         self, service: NodeService, binary: BinaryServer, redis: RedisServer, http: HttpServer, etcd: EtcdServer | None
     ) -> None:
-        self._service, self._binary, self._redis, self._http, self._etcd = service, binary, redis, http, etcd
-        self._slow_log = service.slow_log
+        self._binary, self._redis, self._http, self._etcd = binary, redis, http, etcd
+        self._addresses, self._slow_log = service.addresses, service.slow_log
         self.limits: dict[str, ConnectionLimit] = {"binary": redis.limit, "http": http.limit}
         if etcd is not None:
             self.limits |= {"etcd": etcd.limit, "etcd_http": etcd.gateway.limit}
-
-    def connect(self) -> None:
-        """Register the callbacks."""
-        self._service.diagnostics.list_clients = self._describe_all
-        self._service.diagnostics.client_problems = lambda: [limit.problem for limit in self.limits.values()]
-        IdleTimeout(self._service.settings, self._binary, self._redis).start()
-        self._service.settings.on_change("limits.", self._renew_rate_limiters)
-        self._slow_log.connect(self._service.stats.slow, self._on_slow_frame)
-        self._slow_log.connect(self._http.requests.slow, self._on_slow_request)
-        if self._etcd is not None:
-            self._slow_log.connect(self._etcd.endpoint.stats.slow, self._on_slow_call)
+        IdleTimeout(service.settings, binary, redis).start()
+        service.settings.on_change("limits.", self._renew_rate_limiters)
+        self._slow_log.connect(service.stats.slow, self._on_slow_frame)
+        self._slow_log.connect(http.requests.slow, self._on_slow_request)
+        if etcd is not None:
+            self._slow_log.connect(etcd.endpoint.stats.slow, self._on_slow_call)
 
     def trim_and_measure(self) -> Iterator[tuple[int, Evictable]]:
         """Free the clients' spare buffers, and yield the bytes that count for each of them."""
@@ -75,7 +70,8 @@ class Clients:
     def _binary_clients(self) -> list[BinaryConnection]:
         return [each for each in self._binary.connections if each.role == Role.CLIENT]
 
-    def _describe_all(self) -> Iterator[Json]:
+    def describe_all(self) -> Iterator[Json]:
+        """Describe each client."""
         yield from (_describe("binary", each, self._binary.memory_of(each)) for each in self._binary_clients())
         for connection, session in self._redis.connections.items():
             yield _describe("redis", connection, session.memory_bytes) | {
@@ -97,7 +93,7 @@ class Clients:
             grpc.address = self._limiter_of(grpc)
 
     def _limiter_of(self, connection: BaseConnection) -> RateLimiter | None:
-        return self._service.addresses.of(network_of(connection.get_extra_info))
+        return self._addresses.of(network_of(connection.get_extra_info))
 
     def _on_slow_frame(self, connection: BinaryConnection, opcode: int, db: int, key: bytes, took_us: int) -> None:
         self._log_slow_op("binary", connection, op_of(opcode), db, key, took_us)

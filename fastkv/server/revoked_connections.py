@@ -8,18 +8,20 @@ import asyncio
 
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.redis.server import RedisServer
+from fastkv.service.authentication import Authenticator
 from fastkv.service.principal import Caller
 
 
 class RevokedConnections:
     """Waits `grace_s` first, so that accepted requests get their replies, such as the change of one's own password."""
 
-    def __init__(self, binary: BinaryServer, redis: RedisServer, grace_s: float) -> None:
+    def __init__(self, authenticator: Authenticator, binary: BinaryServer, redis: RedisServer, grace_s: float) -> None:
         self._binary = binary
         self._redis = redis
         self._grace_s = grace_s
         self._batch: set[Caller] = set()
         """The callers revoked in this iteration. One change may remove thousands, which share one pass."""
+        authenticator.on_revoked.append(self.close_later)
 
     def close_later(self, caller: Caller) -> None:
         """Close the connections of a revoked caller after the grace period."""

@@ -26,7 +26,9 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.connection_limit import Abortable
 from fastkv.api.http import HttpServer
+from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.server import RedisServer
+from fastkv.api.redis.topology.shard import list_endpoints
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.config.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.config.memory_budget import MemoryBudget, has_rlimit
@@ -63,6 +65,7 @@ from fastkv.service import advertised
 from fastkv.service.authentication import login_example
 from fastkv.service.diagnostics import latency
 from fastkv.service.history_transfer import HistoryTransfer
+from fastkv.service.listeners import ServiceListeners
 from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
 from fastkv.service.status_reports import ROLE_NAMES, StatusSources
@@ -191,6 +194,8 @@ class Runtime:
             post_to_loop=self._post,
             on_checkpoint=self._on_checkpoint,
             on_corrupt=self._on_corrupt,
+            on_disk_measured=lambda: self.node.disk_measured(),
+            on_history_gap=lambda: self._history_transfer.start(),
         )
         self._last_corruption_at = directory.last_corruption_at
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
@@ -227,6 +232,9 @@ class Runtime:
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
             self._tracing, transport = _traced(config, self.links)
+        channels = PubSubRegistry(
+            config.limits.subscriber_bytes, lambda name, kind: self.redis.clients.counts.note_change(name, kind)
+        )
         self.node = node = self._scheduler.node = parts.node(
             transport,
             run_soon=self._scheduler.run_soon,
@@ -239,7 +247,6 @@ class Runtime:
         self.node.pace_large_reads(self._client_memory.admit_reply)
         self.links.set_peers(self.node.peers.addresses)
         self.links.remote_peers = self.node.sites.remote_peers
-        self._disk.on_measured = partial(self._post, self.node.disk_measured)
         self._reclaimer = Reclaimer(
             node, self.store, self.log, node.disk_budget, table=machine.table, checkpointer=machine.checkpointer,
             scan_views=machine.scan_views, shard_log=node.shard, automatic=config.storage.auto_defrag,
@@ -253,11 +260,20 @@ class Runtime:
             archive=parts.archive,
         )
         self._forwarder = ShardForwarder(config, encryption, lambda: self.redis.limit)
+        listeners = ServiceListeners(
+            on_published=channels.deliver_received,
+            on_gap=channels.close_listeners,
+            on_auth_switched=self._on_auth_switched,
+            on_rejoin=partial(self._rejoin, directory),
+            admit_reply=self._client_memory.admit_reply,
+            list_nodes=lambda: list_endpoints(self.redis.clients),
+            list_clients=lambda: self._clients.describe_all(),
+            client_problems=lambda: [limit.problem for limit in self._clients.limits.values()],
+        )
         self.service = NodeService(
-            config, self.node, sources, self.links, encryption, self._reclaimer.defragment,
+            config, self.node, sources, self.links, listeners, encryption, self._reclaimer.defragment,
             connect=partial(ShardLink, config), directory=config.data_dir, forwarder=self._forwarder,
         )  # fmt: skip
-        self.service.sites.on_rejoin = partial(self._rejoin, directory)
         self._history_transfer = HistoryTransfer(
             node, node.sites, machine.table, machine.history, parts.history_files, self.service.peers
         )
@@ -266,11 +282,11 @@ class Runtime:
             max_concurrent=config.backup.max_concurrent,
         )  # fmt: skip
         self.redis = RedisServer(
-            config, self.service, node=node, outbox=node.outbox, ingress=node.commands.ingress, path=node.commands,
-            engine=node.commands.engine, pop_recovery=node.pop_recovery, peers=node.peers, encryption=encryption,
+            config, self.service, channels, node=node, outbox=node.outbox, ingress=node.commands.ingress,
+            path=node.commands, engine=node.commands.engine, pop_recovery=node.pop_recovery, peers=node.peers,
+            on_disconnect=lambda session: self._trial_recorder.on_disconnect(session), encryption=encryption,
             backups=backups,
         )  # fmt: skip
-        self.service.work.admit_reply = self._client_memory.admit_reply
         self.http = HttpServer(
             self.service, config.limits, tracing=self._tracing, encryption=encryption,
             run_command=self.redis.run_command,
@@ -292,14 +308,12 @@ class Runtime:
             self.etcd = etcd.EtcdServer(
                 self.service, self.node.ingress, self.node.outbox, backups, encryption,
                 grpc_budget=self.redis.receive_budget, http_budget=self.http.receive_budget,
+                render_metrics=lambda: etcd_metrics.render(),
             )  # fmt: skip
-            self.etcd.gateway.render_metrics = EtcdMetrics(self._stats, self.etcd).render
+            etcd_metrics: EtcdMetrics = EtcdMetrics(self._stats, self.etcd)
         self._clients = Clients(self.service, self.binary, self.redis, self.http, self.etcd)
-        self._clients.connect()
         self._trial_recorder = TrialRecorder(directory.path, self.service, self.binary, self.redis, self.http)
-        self.service.authenticator.on_switched.append(self._on_auth_switched)
-        self._revoked = RevokedConnections(self.binary, self.redis, config.limits.request_timeout_ms / 1000)
-        self.service.authenticator.on_revoked.append(self._revoked.close_later)
+        RevokedConnections(self.service.authenticator, self.binary, self.redis, config.limits.request_timeout_ms / 1000)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
         if self.etcd is not None:

@@ -73,12 +73,11 @@ class TrialRecorder:
         self._counted_sessions: set[int] = set()
         self._task: asyncio.Task[None] | None = None
         self._closing = asyncio.Event()
+        service.diagnostics.sources["trial"] = self._report
+        service.shards.on_change.append(self._follow_record)
 
     def start(self) -> None:
-        """Follow the shard record from now on."""
-        self._service.diagnostics.sources["trial"] = self._report
-        self._service.shards.on_change.append(self._follow_record)
-        self._redis.on_disconnect = self._on_disconnect
+        """Begin or continue the trial, if the applied record has one."""
         self._follow_record()
 
     async def close(self) -> None:
@@ -153,7 +152,8 @@ class TrialRecorder:
         else:
             self._trial.note(Finding.REDIS_CLIENT, _describe(session))
 
-    def _on_disconnect(self, session: Session) -> None:
+    def on_disconnect(self, session: Session) -> None:
+        """Count a Redis session that has ended."""
         if self._trial.record is not None:
             self._note_session(session)
         self._counted_sessions.discard(session.id)

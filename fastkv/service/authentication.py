@@ -98,13 +98,13 @@ class Authenticator:
     def __init__(
         self, node: NodeState, rate_limiters: RateLimiterRegistry, logins: Logins, settings: AuthSettings,
         *, guard: AuthGuard, time: ClusterTime, watches: WatchRegistry, submit: SubmitAdmin, wake: Callable[[], object],
+        on_switched: Callable[[], object],
     ) -> None:  # fmt: skip
         self.logins = logins
         self._settings = settings
         self.enabled = bool(settings.enabled)
         """Whether clients must authenticate."""
-        self.on_switched: list[Callable[[], object]] = []
-        """Called after `enabled` has changed."""
+        self._on_switched = on_switched
         self.on_reloaded: list[Callable[[], object]] = []
         """Called after `access` was loaded."""
         self.access = AuthDocument()
@@ -136,7 +136,7 @@ class Authenticator:
         self._spare: set[bytes] = set()
         self._pool: ThreadPoolExecutor | None = None
         guard.on_auth_change = self.reload
-        self.reload()
+        self._load()
 
     @property
     def version(self) -> int:
@@ -150,6 +150,13 @@ class Authenticator:
 
     def reload(self) -> bool:
         """Load the applied users and roles, and update all callers. Return whether any client may have lost access."""
+        was_enabled = self.enabled
+        has_revoked = self._load()
+        if self.enabled != was_enabled:
+            self._on_switched()
+        return has_revoked
+
+    def _load(self) -> bool:
         before = self.access
         stored_before = self._stored
         self.access = AuthDocument.decode(self._guard.document)
@@ -180,7 +187,7 @@ class Authenticator:
         is_switched_on = self.access.is_required and self._settings.allow_online
         guard.requires_stamp = is_switched_on or self.access.is_secured
         guard.auth_required = self.enabled = is_switched_on or self.is_configured
-        for callback in (*(self.on_switched if self.enabled != was_enabled else ()), *self.on_reloaded):
+        for callback in self.on_reloaded:
             callback()
         if ends_logins or replaced or self.enabled != was_enabled:
             return True

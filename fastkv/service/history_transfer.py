@@ -56,8 +56,6 @@ class HistoryTransfer:
         self._source = ""
         """The peer that has last sent history. It may be the only one that has the rest."""
         peers.handlers[ReadHistory] = self._serve
-        if files is not None:
-            files.on_gap = self.start
 
     def start(self) -> None:
         """Fetch whatever older history the peers have."""

@@ -27,14 +27,14 @@ class MessageGaps:
         links: Links,
         requests: PeerRequests,
         wake: Callable[[], object],
+        on_gap: Callable[[str, int], object],
     ) -> None:
         self._node_id = node_id
         self._peers = peers
         self._links = links
         self._requests = requests
         self._wake = wake
-        self.on_gap: Callable[[str, int], object] = lambda reason, age_ns: None
-        """Called with the reason for a gap on this node, and for how long at least it has been over."""
+        self._on_gap = on_gap
         self._published = 0
         self._published_ns = 0
         self._dropped: Counter[str] = Counter()
@@ -67,7 +67,7 @@ class MessageGaps:
 
     def note_missed_by_all(self, reason: str, age_ns: int) -> None:
         """Record a gap on all nodes of the cluster."""
-        self.on_gap(reason, age_ns)
+        self._on_gap(reason, age_ns)
         self._note_missed(self._peers(), age_ns)
         self.flush()
 
@@ -116,8 +116,8 @@ class MessageGaps:
         if report.missed_ns and report.missed_ns != self._handled_ns.get(report.origin):
             self._handled_ns[report.origin] = report.missed_ns
             reason = f"{report.origin} could not pass on a message, or left them out of a PUBSUB reply"
-            self.on_gap(reason, report.now_ns - report.missed_ns)
+            self._on_gap(reason, report.now_ns - report.missed_ns)
         if is_direct and report.sent != self.received[sender]:
             self.received[sender] = report.sent
             if report.sent:     # otherwise the sender has restarted
-                self.on_gap(f"the link from {sender} has lost messages", report.now_ns - report.published_ns)
+                self._on_gap(f"the link from {sender} has lost messages", report.now_ns - report.published_ns)

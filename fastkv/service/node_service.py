@@ -31,6 +31,7 @@ from fastkv.service.diagnostics import reports
 from fastkv.service.encoded import EncodedService
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
+from fastkv.service.listeners import ServiceListeners
 from fastkv.service.logins import Logins, is_login
 from fastkv.service.maintenance import Defragment, Maintenance
 from fastkv.service.message_gaps import MessageGaps
@@ -69,6 +70,7 @@ class NodeService:
         node: Node,
         sources: StatusSources,
         links: Links,
+        listeners: ServiceListeners,
         encryption: NodeTls | None = None,
         defragment: Defragment | None = None,
         *,
@@ -88,11 +90,11 @@ class NodeService:
         self.follow_changes = node.commands.follow_changes
         self.fetch_commit_index, self.commit_index_bound = node.reads.fetch_index, node.commit_index_bound
         self.trial = Trial()
-        self.sites = SiteService(node, node.sites, node.peers, wake)
+        self.sites = SiteService(node, node.sites, node.peers, wake, listeners.on_rejoin)
         self.encoded = encoded = EncodedService(
             node.ingress, node.outbox, node.reads, node.watches, self.table, node.time, lambda: self.auth_enabled
         )
-        self.work = WorkQueue.of(config.limits)
+        self.work = WorkQueue.of(config.limits, listeners.admit_reply)
         self.peers = PeerRequests(links, wake)
         self.scans = ScanService(
             config, node, encoded, self.peers, self.request_time, self.work,
@@ -102,16 +104,15 @@ class NodeService:
         self.catch_up = CatchUp(node, node.ingress, node.reads, config.limits.leader_wait_ms / 1000)
         self.commands = RedisCommands(node.commands, node.commands.ingress, encoded.sink_of)
         self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
-        self.on_published: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
-        """Called when a client publishes on another node."""
+        self._on_published = listeners.on_published
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use. Their messages never wait, so no command overtakes them."""
-        self.gaps = MessageGaps(config.node_id, lambda: node.peers.addresses, links, self.peers, wake)
-        node.commands.on_entries_skipped = lambda: self.gaps.on_gap("a snapshot has skipped scripts' messages", 0)
+        self.gaps = MessageGaps(config.node_id, lambda: node.peers.addresses, links, self.peers, wake, listeners.on_gap)
+        node.commands.on_entries_skipped = lambda: listeners.on_gap("a snapshot has skipped scripts' messages", 0)
         self.held_messages = HeldMessages(
             lambda deliver: (encoded.confirm_permissions if self.auth_enabled else encoded.confirm)(deliver),
             checks_permissions=lambda: self.auth_enabled,
-            on_dropped=lambda: self.gaps.on_gap("this node has dropped messages", 0),
+            on_dropped=lambda: listeners.on_gap("this node has dropped messages", 0),
             limit_bytes=2 * config.limits.subscriber_bytes,
         )
         limits, stats = config.limits, self.stats
@@ -125,13 +126,18 @@ class NodeService:
         self.authenticator = Authenticator(
             node, self.users, logins, config.auth,
             guard=node.guard, time=node.time, watches=node.watches, submit=node.admin, wake=wake,
+            on_switched=listeners.on_auth_switched,
         )  # fmt: skip
         self.authenticator.on_revoked.append(encoded.drop_sink)
-        self.diagnostics = diagnostics = reports.Diagnostics(config, node, self.table, self.ranges, self.peers)
+        self.diagnostics = diagnostics = reports.Diagnostics(
+            config, node, self.table, self.ranges, self.peers, listeners.list_clients, listeners.client_problems
+        )
         self.settings, self.slow_log, self.latency = diagnostics.settings, diagnostics.slow_log, diagnostics.latency
         self.settings.on_change("limits.", self._set_rate_limits)
         on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
-        shards = ShardService(config, node, encoded, self.commands, self.peers, connect, self._on_relayed, on_missed)
+        shards = ShardService(
+            config, node, encoded, self.commands, self.peers, connect, self._on_relayed, on_missed, listeners.list_nodes
+        )
         self.shards, self.local_shard, self.topology = shards, shards.local, shards.topology
         self.announcer, self._site_users = shards.announcer, shards.site_users
         self.backup_reports = BackupReports(directory)
@@ -224,7 +230,7 @@ class NodeService:
             self.internal_channels[channel](message)
             return
         self.gaps.received[sender] += 1
-        deliver = partial(self.on_published, channel, message, sharded)
+        deliver = partial(self._on_published, channel, message, sharded)
         self.held_messages.add(deliver, len(channel) + len(message), is_early=after_index > self.applied_index)
 
     def _on_relayed(self, channel: bytes, message: bytes) -> None:

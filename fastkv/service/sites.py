@@ -21,10 +21,11 @@ LOCAL_ACTIONS = ("site_promote", "site_rejoin")
 class SiteService:
     """There is no leader to confirm the permissions, so those that this node has applied count."""
 
-    def __init__(self, node: NodeState, sites: Sites, peers: Peers, wake: Callable[[], object]) -> None:
+    def __init__(
+        self, node: NodeState, sites: Sites, peers: Peers, wake: Callable[[], object], on_rejoin: Callable[[], None]
+    ) -> None:
         self._node, self._sites, self._peers, self._wake = node, sites, peers, wake
-        self.on_rejoin: Callable[[], None] | None = None
-        """Restarts the node without its data. Raises OSError."""
+        self._on_rejoin = on_rejoin
 
     @property
     def remote_peers(self) -> set[str]:
@@ -83,13 +84,13 @@ class SiteService:
     def _rejoin(self, last_index: object) -> None:
         """Empty this node. `last_index` shows that the caller has seen the log that is lost."""
         own = self.describe_node()
-        if own["lost_after_revision"] is None or self.on_rejoin is None:
+        if own["lost_after_revision"] is None:
             raise ChangeRefused("this node has not diverged from a promoted site, so it keeps its data")
         if own["conflict"] and own["promoted_at_ms"] is not None:       # older epochs cannot record a choice
             raise ChangeRefused(own["conflict"])
         if last_index != own["last_index"]:
             raise ChangeRefused(f'"last_index" must be that of the log to discard, {own["last_index"]}')
         try:
-            self.on_rejoin()
+            self._on_rejoin()
         except OSError as error:
             raise ChangeRefused(f"cannot write to the data directory: {error}") from None

@@ -46,21 +46,20 @@ class Job:
 
 
 class WorkQueue:
-    """Runs up to `slots` jobs of each kind, in order of arrival."""
+    """Runs up to `slots` jobs of each kind, in order of arrival. `admit_reply` may make a large result wait."""
 
-    def __init__(self, slots: int) -> None:
+    def __init__(self, slots: int, admit_reply: Callable[[int], bool]) -> None:
         self._slots = slots
         self._lanes: dict[str, _Lane] = {}
         """The kind whose turn is next comes first."""
         self._next_run: asyncio.Handle | None = None
         self._is_polling = False
-        self.admit_reply: Callable[[int], bool] = lambda nbytes: True
-        """Counts a large reply, or returns False if it has to wait."""
+        self._admit_reply = admit_reply
 
     @classmethod
-    def of(cls, limits: Limits) -> WorkQueue:
+    def of(cls, limits: Limits, admit_reply: Callable[[int], bool]) -> WorkQueue:
         """Return a queue with the slots that `limits.memory_bytes` allows."""
-        return cls(MemoryBudget.of(limits.memory_bytes).work_slots)
+        return cls(MemoryBudget.of(limits.memory_bytes).work_slots, admit_reply)
 
     def submit(self, kind: str, work: Callable[[Callable[[int], None]], None]) -> bool:
         """Call `work(done)` in its turn, and return True, unless too many wait. `done` takes the size of the result."""
@@ -97,7 +96,7 @@ class WorkQueue:
             if not is_stalled or was_over_since(now_s - BUSY_S):
                 return False
             lane.running.clear()
-        return lane.result_bytes < LARGE_BYTES or self.admit_reply(lane.result_bytes) or is_stalled
+        return lane.result_bytes < LARGE_BYTES or self._admit_reply(lane.result_bytes) or is_stalled
 
     def _start(self, lane: _Lane) -> None:
         job = next(iter(lane.waiting))

@@ -1,7 +1,7 @@
 """Log archiving, for point-in-time recovery after a backup.
 
 A thread copies the durable part of the log to another directory: finished segments, and every few seconds the new bytes
-of the current one. The log keeps a segment until it is fully archived (`Wal.first_retained_segment`). Copies have the
+of the current one. The log keeps a segment until it is fully archived (see `Wal`). Copies have the
 same names and bytes as their segments, so the same code reads and verifies both (`archive_read`).
 
 ```

@@ -68,8 +68,9 @@ class HistoryFiles:
     """
 
     def __init__(
-        self, path: Path, revision: int, *, limit_bytes: int, age_s: int, post_to_loop: Callable[..., object]
-    ) -> None:
+        self, path: Path, revision: int, *, limit_bytes: int, age_s: int, post_to_loop: Callable[..., object],
+        on_gap: Callable[[], object],
+    ) -> None:  # fmt: skip
         self._path, self._post_to_loop = path, post_to_loop
         self._limit_bytes, self._age_s = limit_bytes, age_s
         self._disk_limit_bytes = limit_bytes
@@ -78,7 +79,7 @@ class HistoryFiles:
         """The time at which the newest segment is closed, and the monotonic time of the last warning."""
         self.last = revision
         self.pending_bytes = 0
-        self.on_gap: Callable[[], object] = lambda: None
+        self._on_gap = on_gap
         self._unsynced: set[Path] = {path}
         """The files and the directory, if they have changed since the last sync. Only the thread uses this."""
         self._segments = self._recover()
@@ -190,7 +191,7 @@ class HistoryFiles:
         """Drop everything, and continue after `revision`."""
         self._drop(len(self._segments))
         self.last = revision
-        self.on_gap()
+        self._on_gap()
 
     def _drop(self, count: int) -> None:
         if count:
@@ -224,7 +225,7 @@ class HistoryFiles:
                 file = self._file(segment.after)
                 log.error("dropping the history up to revision %d: %s is corrupt: %s", last, file, result)
                 self._drop(self._segments.index(segment) + 1)
-                self.on_gap()
+                self._on_gap()
             done(None if isinstance(result, Exception) else result, last)
 
         self._submit(partial(self._read, segment.after, last), loaded)

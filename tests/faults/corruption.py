@@ -58,8 +58,9 @@ class PostedCalls:
 def opened(config: NodeConfig, directory: DataDirectory, posted: PostedCalls) -> NodeBuilder:
     """Open the directory as a starting node does."""
     return NodeBuilder(
-        config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None, on_corrupt=lambda *reported: None
-    )
+        config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None, on_corrupt=lambda *reported: None,
+        on_disk_measured=lambda: None, on_history_gap=lambda: None,
+    )  # fmt: skip
 
 
 def closed(parts: NodeBuilder) -> None:

@@ -103,6 +103,8 @@ class StorageNode:
             post_to_loop=lambda callback, *arguments: self._posted.put((callback, arguments)),
             on_checkpoint=lambda seconds: None,
             on_corrupt=lambda *reported: None,
+            on_disk_measured=lambda: None,
+            on_history_gap=lambda: None,
         )
         self.log, self.store, self.machine = parts.log, parts.store, parts.machine
         self.hard_state = self.log.recovered.hard_state

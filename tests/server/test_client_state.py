@@ -185,8 +185,8 @@ FIELDS = {
     Tracker: "client id mode pending permissions prefixes redirect",
     ClientRegistry: "_first_id backups channels counts denials scripts invalidations listing monitor pause "
     "changing_users masters may_spublish run_id script_messages service sessions started_at stats stats_at_reset",
-    RedisServer: "_clients _config _encryption _guests _listeners _next_changes _node _service _slot_follower "
-    "_tasks block connections failover limit on_disconnect pops receive_budget requests stats "
+    RedisServer: "clients _config _encryption _guests _listeners _next_changes _node _service _slot_follower "
+    "_tasks block connections failover limit _on_disconnect pops receive_budget requests stats "
     "_ingress _outbox _path _peers",
     BinaryServer: "_backups _config _directory _disk _disks _encryption _hello_timers _http_requests _identities "
     "_limit _node _on_peer _range_deletions _redis _restored _server _service _watches connections "

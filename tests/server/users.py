@@ -37,5 +37,5 @@ def made(access: AuthDocument, now_ms: int = 0, *, watches=None, wake=None) -> A
     logins = Logins(node, SimpleNamespace(logins={}), time, None, 3600)
     return Authenticator(
         node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True),
-        guard=Guard(access), time=time, watches=watches, submit=None, wake=wake,
+        guard=Guard(access), time=time, watches=watches, submit=None, wake=wake, on_switched=lambda: None,
     )  # fmt: skip

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from fastkv.api.redis.server import RedisServer
+from fastkv.api.redis.topology.shard import list_endpoints
 from fastkv.config import HostPort, NodeAddress, NodeConfig
 from fastkv.config.settings import ClusterSettings, Limits, ServerSettings
 from fastkv.kv.checkpointer import CheckpointPolicy
@@ -14,6 +15,7 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.node import Host, Node, NodeParameters
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
+from fastkv.service.listeners import ServiceListeners
 from fastkv.service.node_service import NodeService
 from fastkv.service.status_reports import StatusSources
 from fastkv.version import PROTOCOL_VERSION
@@ -173,6 +175,10 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
     return NodeParts(store, state, log, raft, node)
 
 
+def _cannot_rejoin() -> None:
+    raise AssertionError("the simulator empties a node's disk itself")
+
+
 def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     """Build the layers above a node. Call it on the process's event loop."""
     plan, node = process.world.plan, process.node
@@ -181,10 +187,17 @@ def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     cluster = ClusterSettings(name=process.world.name, nodes={process.node_id: address})
     settings = ServerSettings(redis_pop_recovery=plan.recovers_pops)
     config = NodeConfig(process.node_id, cluster, server=settings, limits=limits)
-    service = NodeService(config, node, StatusSources(), process.links, connect=partial(ShardLink, process))
+    channels = process.channels
+    listeners = ServiceListeners(
+        on_published=channels.deliver_received, on_gap=channels.close_listeners, on_auth_switched=lambda: None,
+        on_rejoin=_cannot_rejoin, admit_reply=lambda nbytes: True,
+        list_nodes=lambda: list_endpoints(process.redis.clients), list_clients=tuple, client_problems=tuple,
+    )  # fmt: skip
+    service = NodeService(config, node, StatusSources(), process.links, listeners, connect=partial(ShardLink, process))
     server = RedisServer(
-        config, service, node=node, outbox=node.outbox, ingress=node.commands.ingress, path=node.commands,
+        config, service, channels, node=node, outbox=node.outbox, ingress=node.commands.ingress, path=node.commands,
         engine=node.commands.engine, pop_recovery=node.pop_recovery, peers=node.peers,
+        on_disconnect=lambda session: None,
     )  # fmt: skip
     if Feature.SENTINELS in plan.features:
         server.failover.start()

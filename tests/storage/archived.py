@@ -40,10 +40,9 @@ class Kept:
 def archived(
     log: Path, root: Path, *, disk: int = DISK, interval_s: float = 0.01, keep_above: int = 0
 ) -> Iterator[Kept]:
-    with opened(log, keep_above=keep_above) as wal:
+    with opened(log, keep_above=keep_above, first_retained_segment=lambda: archive.next_segment) as wal:
         archive = LogArchive(root, cluster=CLUSTER, node_id=NODE, disk=disk, interval_s=interval_s)
         archive.begin(log, wal.first_segment)
-        wal.first_retained_segment = lambda: archive.next_segment
         kept = Kept(wal, archive)
         try:
             yield kept

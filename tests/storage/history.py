@@ -16,10 +16,12 @@ class HistoryNode(Driver):
         self._options, self._buffer_bytes = {"limit_bytes": limit_bytes, "age_s": age_s}, buffer_bytes
 
     def __enter__(self):
+        self.gaps = []
         self._posted, self.store = queue.SimpleQueue(), MemoryStore(self.disk)
         self.files = HistoryFiles(
-            self.path, self.store.meta.revision, **self._options, post_to_loop=lambda *call: self._posted.put(call)
-        )
+            self.path, self.store.meta.revision, **self._options, post_to_loop=lambda *call: self._posted.put(call),
+            on_gap=lambda: self.gaps.append(self.files.oldest),
+        )  # fmt: skip
         super().__init__(self.store, history_bytes=0, history_files=self.files, buffer_bytes=self._buffer_bytes)
         self.history = self.machine.history
         return self

@@ -45,7 +45,7 @@ def entries_of(segments: Iterable[Segment]) -> dict[int, tuple[int, bytes]]:
 
 @contextmanager
 def opened(
-    path: Path, *, segment_bytes: int = SMALL_BYTES, keep_above: int = 0, keep_bytes: int = 1 << 30
+    path: Path, *, segment_bytes: int = SMALL_BYTES, keep_above: int = 0, keep_bytes: int = 1 << 30, **options
 ) -> Iterator[Wal]:
     """Open the log in a directory, and close it afterwards."""
     wal = Wal(
@@ -55,6 +55,7 @@ def opened(
         segment_bytes=segment_bytes,
         keep_above=keep_above,
         keep_bytes=keep_bytes,
+        **options,
     )
     try:
         yield wal

@@ -131,8 +131,7 @@ def test_a_full_disk_costs_the_history_but_no_checkpoint(small_disk, caplog):
 def test_a_corrupt_segment_ends_the_history_there(tmp_path, caplog, fault):
     with HistoryNode(tmp_path) as node:
         write(node, 3)
-        gaps = []
-        node.files.on_gap = lambda: gaps.append(node.files.oldest)
+        gaps = node.gaps
         _, file, following, *_ = sorted(tmp_path.iterdir())
         data = file.read_bytes()
         file.write_bytes(data[:5000] + b"!" + data[5001:] if fault == "flipped" else data[:-1])

@@ -48,11 +48,11 @@ class Gateway(HttpServer):
         prefix + service for prefix in PREFIXES for service in (b"auth/", b"cluster/", b"maintenance/")
     )
 
-    def __init__(self, context: Context, receive_budget: ReceiveBudget) -> None:
+    def __init__(self, context: Context, receive_budget: ReceiveBudget, render_metrics: Callable[[], bytes]) -> None:
         super().__init__(context.service, context.service.config.limits, receive_budget=receive_budget)
         self._etcd = context
         self._is_stopping = False
-        self.render_metrics: Callable[[], bytes] = bytes
+        self._render_metrics = render_metrics
         self.streams: WeakSet[JsonCall] = WeakSet()
         self.http2_requests: WeakSet[Http2Request] = WeakSet()
         authenticator = context.service.authenticator
@@ -171,7 +171,7 @@ class Gateway(HttpServer):
             done(0)
             try:
                 if not request.finished:
-                    request.respond(200, self.render_metrics(), content_type=METRICS)
+                    request.respond(200, self._render_metrics(), content_type=METRICS)
             except Exception:
                 request.fail_internal()
 

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
+from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
 
@@ -122,7 +123,7 @@ class EtcdServer:
 
     def __init__(
         self, service: NodeService, ingress: Ingress, outbox: Outbox, backups: BackupServer, encryption: NodeTls | None,
-        *, grpc_budget: ReceiveBudget, http_budget: ReceiveBudget,
+        *, grpc_budget: ReceiveBudget, http_budget: ReceiveBudget, render_metrics: Callable[[], bytes],
     ) -> None:  # fmt: skip
         try:
             nghttp2.load()
@@ -150,7 +151,7 @@ class EtcdServer:
         self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
         self._first_revision = FirstRevision(service.kv, service.table, self.endpoint)
         self.context = Context(service, backups, self.endpoint, ingress)
-        self.gateway = Gateway(self.context, http_budget)
+        self.gateway = Gateway(self.context, http_budget, render_metrics)
         self.http_handler = Http2Handler(self.gateway)
         for module in SERVICES:
             for name, handler in module.handlers(self.context).items():

@@ -58,9 +58,7 @@ TOO_MANY_WATCHES = "fastkv: too many watches on this node; raise limits.watches"
 
 def handlers(context: Context) -> dict[str, Handler]:
     """Return the handlers by method."""
-    service = WatchService(context)
-    context.on_stop.append(service.stop)
-    return {"Watch/Watch": PythonHandler("Watch/Watch", service.handle)}
+    return {"Watch/Watch": PythonHandler("Watch/Watch", WatchService(context).handle)}
 
 
 def filter_of(request: Any) -> WatchFilter:
@@ -86,6 +84,7 @@ class WatchService:
         self.queued_bytes = 0
         self.leaderless_limit_s = max(MIN_LEADERLESS_S, LEADERLESS_ELECTIONS * config.raft.election_timeout_ms / 1000)
         self._is_ticking = self._is_advancing = False
+        context.on_stop.append(self.stop)
 
     def handle(self, call: Call, request: Any) -> None:
         """Handle one WatchRequest."""

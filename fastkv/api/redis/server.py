@@ -27,6 +27,7 @@ from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.globs import set_max_steps
 from fastkv.api.redis.messaging import pubsub
+from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.messaging.subscriber import SUBSCRIPTION_COMMANDS
 from fastkv.api.redis.pop_delivery import STOPPING_FIELD, PopDeliveries, finish_after_pops
 from fastkv.api.redis.replies import CommandError, encode
@@ -36,7 +37,6 @@ from fastkv.api.redis.topology import master, planned_failover
 from fastkv.api.redis.topology.agreement import is_uninformed, wait_until_informed
 from fastkv.api.redis.topology.failover import FailoverMonitor
 from fastkv.api.redis.topology.moved_slots import SlotFollower
-from fastkv.api.redis.topology.shard import list_endpoints
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
@@ -87,6 +87,7 @@ class RedisServer:
         self,
         config: NodeConfig,
         service: NodeService,
+        channels: PubSubRegistry,
         *,
         node: NodeState,
         outbox: Outbox,
@@ -95,6 +96,7 @@ class RedisServer:
         engine: Engine,
         pop_recovery: PopRecovery,
         peers: Peers,
+        on_disconnect: Callable[[Session], object],
         encryption: NodeTls | None = None,
         backups: BackupServer | None = None,
     ) -> None:
@@ -106,16 +108,15 @@ class RedisServer:
         self._node, self._outbox, self._ingress, self._path, self._peers = node, outbox, ingress, path, peers
         self._delayed_s = 0.0
         self._service = service
-        self._clients = ClientRegistry(service, backups, self._observe_all)
-        self._clients.service.internal_channels[CURSOR_CHANNEL] = engine.cursors.remember
+        masters = master.MasterTracker(config, node, service.peers, self._on_report_changed)
+        self.clients = ClientRegistry(service, channels, masters, backups, self._observe_all)
+        service.internal_channels[CURSOR_CHANNEL] = engine.cursors.remember
         engine.cursors.on_issue = partial(service.publish, CURSOR_CHANNEL)
-        service.scripts.server_commands = ScriptCalls(self._clients).execute
-        service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
-        service.local_shard.list_nodes = partial(list_endpoints, self._clients)
-        self._slot_follower = SlotFollower(self._clients)
+        service.scripts.server_commands = ScriptCalls(self.clients).execute
+        service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self.clients)
+        self._slot_follower = SlotFollower(self.clients)
         service.shards.on_change.append(self._slot_follower)
-        self.failover = FailoverMonitor(self._clients, self._disconnect)
-        self._clients.masters.on_report_changed = self._on_report_changed
+        self.failover = FailoverMonitor(self.clients, self._disconnect)
         peers.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
         self.pops, self.block = PopDeliveries(pop_recovery, config), path.block
         path.blocked_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).share(16)
@@ -128,12 +129,12 @@ class RedisServer:
         self._tasks: set[asyncio.Task[None]] = set()
         self._next_changes: dict[RedisConnection, list[bytes] | None] = {}
         """The next command of each running `_change_subscriptions`."""
-        self.requests = self._clients.stats.sessions
+        self.requests = self.clients.stats.sessions
         """Metrics of slow-path commands. The compiled connections count fast-path commands themselves."""
-        self.stats = self._clients.stats
+        self.stats = self.clients.stats
         self.connections: dict[RedisConnection, Session] = {}
         self._guests: dict[RedisConnection, Guest] = {}
-        self.on_disconnect: Callable[[Session], object] = lambda session: None
+        self._on_disconnect = on_disconnect
 
     async def start(self, host: str, port: int) -> None:
         """Listen on a dedicated port. Raise OSError if it is in use."""
@@ -165,14 +166,14 @@ class RedisServer:
     def report(self) -> dict[str, Any]:
         """Return what the peers need to agree on a master, and to stop together with this node."""
         stopping = {STOPPING_FIELD: True} if self._closing else {}
-        return {master.REPORT_FIELD: self._clients.masters.report.encode(), **stopping}
+        return {master.REPORT_FIELD: self.clients.masters.report.encode(), **stopping}
 
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node. The cluster port is left to `drain_cluster_port`."""
         if not self._closing:
-            self._clients.is_handing_over = planned_failover.is_preferred(self._clients)
+            self.clients.is_handing_over = planned_failover.is_preferred(self.clients)
         self._closing = True
-        self._clients.masters.is_stopping = True
+        self.clients.masters.is_stopping = True
         self.failover.check_soon()
         for port, listener in self._listeners.items():
             if port != self._config.server.redis_cluster_port:
@@ -181,7 +182,7 @@ class RedisServer:
     async def hand_over(self) -> None:
         """Wait until no node names this stopping one as the master or the primary."""
         await self.failover.hand_over()
-        await planned_failover.hand_over(self._clients)
+        await planned_failover.hand_over(self.clients)
 
     def stop_reading(self) -> None:
         """Stop accepting commands, except on the cluster port."""
@@ -189,7 +190,7 @@ class RedisServer:
 
     async def drain_cluster_port(self) -> None:
         """Redirect cluster clients to the next primary, and then stop accepting their connections and commands."""
-        await planned_failover.redirect_clients(self._clients)
+        await planned_failover.redirect_clients(self.clients)
         self._close_cluster_port()
 
     def _close_cluster_port(self) -> None:
@@ -243,8 +244,8 @@ class RedisServer:
 
     def connection_made(self, connection: RedisConnection) -> None:
         """Register a new connection, and authenticate it if that needs no password."""
-        session = self.connections[connection] = self._clients.add_session(connection)
-        self._clients.script_messages.start()
+        session = self.connections[connection] = self.clients.add_session(connection)
+        self.clients.script_messages.start()
         connection.session = session
         self._observe(connection, session)
         guest = self._guests.get(connection)
@@ -260,7 +261,7 @@ class RedisServer:
             session.state.select(guest.db)
             session.set_caller(guest.caller)
             self._prepare_next(session)
-        elif session.info.on_sentinel_port and self._clients.masters.is_out_of_service:
+        elif session.info.on_sentinel_port and self.clients.masters.is_out_of_service:
             connection.abort()      # Lettuce tries the next sentinel only if it cannot connect
         elif self._config.tls.verify_clients and not session.certificate:
             self._reject(connection, NO_CERTIFICATE)
@@ -278,15 +279,15 @@ class RedisServer:
     def connection_lost(self, connection: RedisConnection) -> None:
         """Release the session of a closed connection."""
         session = self.connections.pop(connection)
-        self.on_disconnect(session)
-        self._clients.remove_session(session)
+        self._on_disconnect(session)
+        self.clients.remove_session(session)
         self.limit.remove(connection)
 
     def command(self, connection: RedisConnection, arguments: list[bytes], status: int) -> None:
         """Execute one command, or refuse it if `status` names a limit that it exceeds."""
         session, error = self.connections[connection], None
         if connection in self.limit.reserve and not self._admit(connection, arguments):
-            self._clients.rejected_connections += 1
+            self.clients.rejected_connections += 1
             self._reject(connection, MAX_CLIENTS_ERROR)
             return
         if status != Status.OK:
@@ -420,7 +421,7 @@ class RedisServer:
             release_in_slices(arguments)
 
         if session.subscriber.has_changed:
-            session.subscriber.confirm(self._clients.counts.share(), reply, finish, ends_command=True)
+            session.subscriber.confirm(self.clients.counts.share(), reply, finish, ends_command=True)
         else:
             finish(reply)
 
@@ -439,7 +440,7 @@ class RedisServer:
     def _tick(self) -> None:
         """Advance the command timeouts of all connections. The timer runs only while there are connections."""
         self._ticking = bool(self.connections)
-        self._clients.stats.sample()
+        self.clients.stats.sample()
         tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
         if self._ticking:
             asyncio.get_running_loop().call_later(tick_s, self._tick)
@@ -458,7 +459,7 @@ class RedisServer:
         session.state.set_tracking(*session.tracking)
 
     def _observe(self, connection: RedisConnection, session: Session) -> None:
-        connection.on_command = partial(observe, session) if self._clients.monitor.is_recording else None
+        connection.on_command = partial(observe, session) if self.clients.monitor.is_recording else None
 
     def _observe_all(self) -> None:
         for connection, session in self.connections.items():

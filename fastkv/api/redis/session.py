@@ -56,16 +56,16 @@ JavaScript and Lua represent such numbers exactly.
 class ClientRegistry:
     """All Redis sessions of a node, and their shared state."""
 
-    def __init__(self, service: NodeService, backups: BackupServer | None, on_monitor: Callable[[], None]) -> None:
-        self.service = service
+    def __init__(
+        self, service: NodeService, channels: PubSubRegistry, masters: MasterTracker, backups: BackupServer | None,
+        on_monitor: Callable[[], None],
+    ) -> None:  # fmt: skip
+        self.service, self.channels, self.masters = service, channels, masters
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()
-        self.channels = PubSubRegistry(service.config.limits.subscriber_bytes)
         budget = MemoryBudget.of(service.config.limits.memory_bytes)
         service.scripts.budget_bytes = budget.share(16)
-        self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32))
-        self.counts.on_counted = service.gaps.note_left_out
-        service.gaps.on_gap = self.channels.close_listeners
+        self.counts = SubscriberCounts(service.peers, channels, budget.share(32), service.gaps.note_left_out)
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.pause = ClientPause(self.sessions.values())
         self.is_redirecting = False
@@ -75,14 +75,12 @@ class ClientRegistry:
         self.may_spublish = asyncio.Event()
         """Cleared while the subscribers of this shard's channels may still listen at the source of its split."""
         self.denials = DenialLog(service.settings)
-        self.masters = MasterTracker(service)
         self.listing = asyncio.Lock()
         """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
         self.changing_users = asyncio.Lock()
         """Held by ACL SETUSER and DELUSER, which would otherwise make each other start again."""
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
         self.scripts, self.backups = ScriptSharing(service), backups
-        service.on_published = self.channels.deliver_received
         self.invalidations, self.monitor = Invalidations(service), Monitor(service, on_monitor)
         self.stats = CommandStats(service.stats)
         for slow in (service.activity.slow, self.stats.sessions.slow):

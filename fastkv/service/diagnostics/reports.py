@@ -57,12 +57,12 @@ class Diagnostics:
     """One node's diagnostic state, and its access to that of its peers."""
 
     def __init__(
-        self, config: NodeConfig, node: NodeState, table: Table, ranges: RangeReaders, peers: PeerRequests
-    ) -> None:
+        self, config: NodeConfig, node: NodeState, table: Table, ranges: RangeReaders, peers: PeerRequests,
+        list_clients: Callable[[], Iterable[Json]], client_problems: Callable[[], Iterable[str]],
+    ) -> None:  # fmt: skip
         self._config, self._node, self._table, self._ranges, self._peers = config, node, table, ranges, peers
         self.settings, self.slow_log, self.latency = LiveSettings(config), SlowLog(), LatencyMonitor()
-        self.list_clients: Callable[[], Iterable[Json]] = tuple
-        self.client_problems: Callable[[], Iterable[str]] = tuple
+        self._list_clients, self.client_problems = list_clients, client_problems
         hot = hot_keys.HotKeys(table)
         self.sources: dict[str, Callable[[Json], Json]] = {
             "slowlog": self.slow_log.report,
@@ -170,7 +170,7 @@ class Diagnostics:
         return self._merge(await self.gather("clients", {"limit": limit}), "clients", limit, _activity)
 
     def _local_clients(self, request: Json) -> Json:
-        clients = list(self.list_clients())
+        clients = list(self._list_clients())
         return {"count": len(clients), "clients": heapq.nlargest(request["limit"], clients, _activity)}
 
     async def _trial(self, request: Json) -> Json:

@@ -56,11 +56,12 @@ def check_change(old: Slots | None, record: ShardRecord | None) -> None:
 class LocalShard:
     """The applied record, and the leader's ways to change it. Failures raise FastKVError."""
 
-    def __init__(self, name: str, table: Table, log: ShardLog, ingress: Ingress) -> None:
+    def __init__(
+        self, name: str, table: Table, log: ShardLog, ingress: Ingress, list_nodes: Callable[[], dict[Endpoints, bool]]
+    ) -> None:
         self.name = name
         self._table, self._log, self._ingress = table, log, ingress
-        self.list_nodes: Callable[[], dict[Endpoints, bool]] = dict
-        """Returns the members, the Redis primary first, and whether each is online."""
+        self._list_nodes = list_nodes
         self.is_unsubscribing = False
         """Whether this node's subscribers of moved shard channels have yet to reach their new shard."""
 
@@ -94,7 +95,7 @@ class LocalShard:
 
     def describe(self) -> tuple[Shard, list[str]]:
         """Return this cluster with its current nodes, and the IDs of those that are offline."""
-        nodes = self.list_nodes()
+        nodes = self._list_nodes()
         offline = [node.node_id for node, is_online in nodes.items() if not is_online]
         return replace(self.claim, nodes=tuple(nodes)), offline
 

@@ -69,6 +69,7 @@ class ShardService:
     def __init__(
         self, config: NodeConfig, node: Node, encoded: EncodedService, commands: RedisCommands, peers: PeerRequests,
         connect: Connect, on_relayed: Callable[[bytes, bytes], None], on_missed: Callable[[int], None],
+        list_nodes: Callable[[], dict[Endpoints, bool]],
     ) -> None:  # fmt: skip
         self._node: NodeState = node
         self._config, self._encoded, self._on_relayed, self._on_missed = config, encoded, on_relayed, on_missed
@@ -76,7 +77,7 @@ class ShardService:
         self._spawn, self._wake = peers.spawn, node.ingress.request_wake
         table, checkpointer = node.machine.table, node.machine.checkpointer
         queue_bytes = MemoryBudget.of(config.limits.memory_bytes).share(128)
-        self.local = local = LocalShard(config.cluster.name, table, node.shard, node.ingress)
+        self.local = local = LocalShard(config.cluster.name, table, node.shard, node.ingress, list_nodes)
         self.topology = topology = Topology(node, node.sites, local, connect, peers.spawn, queue_bytes)
         self.users = SharedUsers(node.guard, node.shard, local, topology, connect, encoded.confirm)
         self._sites = SiteCopies(node, node.sites, peers)

@@ -24,7 +24,7 @@ class DiskSpace:
 
     def __init__(self, store: LmdbStore, on_measured: Callable[[], object] = lambda: None) -> None:
         self._store = store
-        self.on_measured = on_measured
+        self._on_measured = on_measured
         self._wanted = (0, 0)
         self._requested = threading.Event()
         self._closed = False
@@ -54,7 +54,7 @@ class DiskSpace:
                     problem = str(error)
                     log.warning("cannot measure or reserve disk space: %s", error)
             else:
-                self.on_measured()
+                self._on_measured()
 
     def _measure(self) -> DiskUsage:
         used_bytes = self._store.used_bytes

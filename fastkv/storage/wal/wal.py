@@ -12,6 +12,7 @@ A `Wal` belongs to the event loop's thread. It blocks only in two rare cases: ro
 ready, and reading an entry whose write is still in flight.
 """
 
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -73,6 +74,7 @@ class Wal:
         keep_above: int = 0,
         keep_bytes: int = 64 << 20,
         recycle_bytes: Callable[[], int] = lambda: 256 << 20,
+        first_retained_segment: Callable[[], int] = lambda: sys.maxsize,
         restart_at: tuple[int, int] | None = None,
         awaits_snapshot: bool = False,
     ) -> None:
@@ -82,7 +84,8 @@ class Wal:
         log. The last `keep_bytes` of the entries after it are in `recovered.segments`; use `read` for older ones.
 
         New segments have `min_segment_bytes` at first. In a busy log they grow up to `segment_bytes`, as far as
-        `room_bytes()` allows. Up to `recycle_bytes()` of obsolete ones are kept for reuse.
+        `room_bytes()` allows. Up to `recycle_bytes()` of obsolete ones are kept for reuse. `compact` keeps the
+        segments from `first_retained_segment()` on, for example for the archive.
 
         `restart_at` is the (index, term) of a snapshot whose installation a crash interrupted. The log first restarts
         there, and `keep_above` must be that index. With `awaits_snapshot`, the log may start after the applied index.
@@ -120,8 +123,7 @@ class Wal:
         for file, segment in zip(self._segments, found.files, strict=True):
             file.base_index, file.base_term = segment.base_index, segment.base_term
         self._current = self._segments[-1]
-        self.first_retained_segment: Callable[[], int] = lambda: self._current.segment_id
-        """Returns the oldest segment that `compact` must keep, for example for the archive."""
+        self._first_retained_segment = first_retained_segment
         self._writer = WalWriter()
         self._records = RecordChain(self._writer, found.salt, found.chain, found.end)
         self._kick, self._write_record = self._writer.kick, self._records.write     # saves lookups by name
@@ -410,7 +412,7 @@ class Wal:
 
     def _removable(self, index: int) -> int:
         """Return how many of the oldest segments have no entries after `index`."""
-        most = self.first_retained_segment() - self._segments[0].segment_id
+        most = self._first_retained_segment() - self._segments[0].segment_id
         for number in range(min(len(self._segments) - 1, most), 0, -1):
             file = self._segments[number]
             if file.base_index <= index:

@@ -145,7 +145,7 @@ def test_a_token_is_extended_by_its_use_and_then_expires():
 
     authenticator = Authenticator(
         node, Mock(), Logins(node, node.table, node.time, Mock(), 1), AuthSettings(enabled=True),
-        guard=node.guard, time=node.time, watches=Mock(), submit=Mock(), wake=Mock(),
+        guard=node.guard, time=node.time, watches=Mock(), submit=Mock(), wake=Mock(), on_switched=Mock(),
     )  # fmt: skip
     try:
         asyncio.run(scenario(authenticator))

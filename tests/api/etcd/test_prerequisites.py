@@ -18,7 +18,7 @@ def test_a_missing_library_names_its_package(monkeypatch):
 
     monkeypatch.setattr(server, "nghttp2", SimpleNamespace(load=load))
     with pytest.raises(ConfigError, match=r"install the package libnghttp2-14.*no such file"):
-        server.EtcdServer(None, None, None, None, None, grpc_budget=None, http_budget=None)
+        server.EtcdServer(None, None, None, None, None, grpc_budget=None, http_budget=None, render_metrics=None)
 
 
 @pytest.mark.e2e

@@ -69,7 +69,7 @@ def test_all_mode_holds_reads_and_is_not_weakened_by_a_later_pause(served):
     reader, admin = served.connect(), served.connect()
     reader.send("ping")
     held(served, 1)
-    assert served.node.call(lambda: served.server._clients.pause.left_ms) > 1
+    assert served.node.call(lambda: served.server.clients.pause.left_ms) > 1
     assert admin.replies("client setname admin", "client unpause") == [b"OK", b"OK"]
     assert reader.answer() == b"PONG"
 

@@ -55,7 +55,7 @@ def test_the_fast_path_equals_the_session(served, seed, monkeypatch):
     cuts = [0, *sorted(rng.sample(range(1, len(commands)), 8)), len(commands)]
     parts = [commands[start:stop] for start, stop in itertools.pairwise(cuts)]
     *fast, fast_entries = execute(served, parts)
-    monkeypatch.setattr(served.server._clients, "is_redirecting", True)     # only the cluster port redirects
+    monkeypatch.setattr(served.server.clients, "is_redirecting", True)     # only the cluster port redirects
     *slow, slow_entries = execute(served, parts)
     assert repr(fast) == repr(slow)
     assert fast_entries < slow_entries

@@ -23,7 +23,7 @@ def scan_page(bench: Bench) -> list[Answer]:
     node, table = bench.node, bench.machine.table
     encoded = EncodedService(node.ingress, node.outbox, node.reads, node.watches, table, node.time, lambda: False)
     scans = ScanService(
-        NodeConfig(), node, encoded, PeerRequests(None, lambda: None), lambda: 0, WorkQueue(1),
+        NodeConfig(), node, encoded, PeerRequests(None, lambda: None), lambda: 0, WorkQueue(1, lambda nbytes: True),
         ingress=node.ingress, time=node.time, table=table, scanner=bench.machine.scanner, ranges=bench.machine.ranges,
     )  # fmt: skip
     scans.scan(UNRESTRICTED, encode_scan_request(ScanRequest(start=b"cold")), lambda *answer: answers.append(answer))

@@ -66,9 +66,9 @@ Precedes = Callable[[Start], bool] | None
 class PubSubRegistry:
     """The channels and patterns that have subscribers on this node."""
 
-    def __init__(self, unread_limit_bytes: int = JOINED_BYTES) -> None:
+    def __init__(self, unread_limit_bytes: int, on_change: Callable[[bytes, SubscriptionKind], None]) -> None:
         self.unread_limit_bytes, self.slow_subscribers = unread_limit_bytes, 0
-        self.on_change: Callable[[bytes, SubscriptionKind], None] = lambda name, kind: None
+        self._on_change = on_change
         """Called when the number of subscribers of a channel or a pattern has changed."""
         self._by_kind: dict[SubscriptionKind, dict[bytes, Subscribers]] = {kind: {} for kind in SubscriptionKind}
         self._by_channel, self._by_pattern = self._by_kind[CHANNEL], self._by_kind[PATTERN]
@@ -129,7 +129,7 @@ class PubSubRegistry:
         self._by_kind[kind].setdefault(name, {})[subscriber] = subscriber.connection
         if kind == PATTERN:
             self._index.add(name)
-        self.on_change(name, kind)
+        self._on_change(name, kind)
 
     def unsubscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
         """Remove a subscription, after sending the messages that were published before."""
@@ -142,7 +142,7 @@ class PubSubRegistry:
             del by_name[name]
             if kind == PATTERN:
                 self._index.remove(name)
-        self.on_change(name, kind)
+        self._on_change(name, kind)
 
     def deliver_received(self, channel: bytes, message: bytes, sharded: bool) -> None:
         """Deliver a peer's message."""

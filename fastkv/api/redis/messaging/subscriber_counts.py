@@ -205,16 +205,18 @@ def _is_full(update: Sequence[object], names_bytes: int) -> bool:
 class SubscriberCounts:
     """The subscriptions of this node and of its reachable peers."""
 
-    def __init__(self, requests: PeerRequests, local: PubSubRegistry, channels_bytes: int) -> None:
+    def __init__(
+        self, requests: PeerRequests, local: PubSubRegistry, channels_bytes: int,
+        on_counted: Callable[[list[str]], None],
+    ) -> None:  # fmt: skip
         self._channels_bytes = channels_bytes
         """The memory for the counts of each peer."""
         self._requests, self._local = requests, local
-        self.on_counted: Callable[[list[str]], None] = lambda peers: None
+        self._on_counted = on_counted
         """Called with the peers whose subscribers a PUBSUB reply covers."""
         self._senders: dict[str, CountSender] = {}
         self._received: dict[str, PeerCounts] = {}
         self._counted_for_script: list[str] | None = None
-        local.on_change = self._on_change
         requests.link_listeners.append(self._on_link_changed)
         requests.handlers[UpdateCounts] = self._on_update
         requests.handlers[SyncCounts] = self._on_sync
@@ -247,7 +249,7 @@ class SubscriberCounts:
     def reachable_counts(self) -> list[PeerCounts]:
         """Return the stored counts of the reachable peers. The others will disconnect their subscribers."""
         peers = [peer for peer in self._requests.reachable if peer in self._received]
-        self.on_counted(peers)
+        self._on_counted(peers)
         return [self._received[peer] for peer in peers]
 
     def counts_for_script(self) -> list[PeerCounts]:
@@ -260,7 +262,7 @@ class SubscriberCounts:
 
     def _report_counted(self, peers: list[str]) -> None:
         self._counted_for_script = None
-        self.on_counted(peers)
+        self._on_counted(peers)
         for peer in peers:
             if peer in self._received and self._received[peer].may_fit:
                 self._requests.spawn(self._sync(peer))
@@ -269,7 +271,8 @@ class SubscriberCounts:
         counts = self._received.get(peer)
         await self._requests.ask(peer, SyncCounts(resend=counts is None or counts.may_fit))
 
-    def _on_change(self, name: bytes, kind: SubscriptionKind) -> None:
+    def note_change(self, name: bytes, kind: SubscriptionKind) -> None:
+        """Tell the peers that the number of this node's subscribers of a channel or a pattern has changed."""
         for sender in self._senders.values():
             sender.add_change(name, kind)
 

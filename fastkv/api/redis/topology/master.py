@@ -14,9 +14,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from fastkv.api.redis.topology.discovery import port_address, redis_address
-from fastkv.config import HostPort
-from fastkv.node import NodeStatus
-from fastkv.service.node_service import NodeService
+from fastkv.config import HostPort, NodeConfig
+from fastkv.node import NodeState, NodeStatus
+from fastkv.service.peer_requests import PeerRequests
 
 REPORT_FIELD = "sentinel"
 CONFIRMATION_S = 0.25
@@ -131,17 +131,20 @@ class _Waiter(NamedTuple):
 class MasterTracker:
     """Follows the leader's choice of the master, and makes it while this node leads."""
 
-    def __init__(self, service: NodeService, clock: Callable[[], float] = time.monotonic) -> None:
-        self._service, self._clock = service, clock
+    def __init__(
+        self, config: NodeConfig, node: NodeState, peers: PeerRequests, on_report_changed: Callable[[], None],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:  # fmt: skip
+        self._config, self._node, self._peers, self._clock = config, node, peers, clock
         self.report = Report(Health.UNFIT, None, 0)
-        self.on_report_changed: Callable[[], None] = lambda: None
+        self._on_report_changed = on_report_changed
         self.is_stopping = False
         self.is_out_of_service = False
         """Whether this node has been unable to serve for so long that `failover` sends its clients away."""
         self.rejected_epoch = 0
         self._suspect_since: dict[str, float] = {}
         self._updated_at = self._awake_since = self._started_at = clock()
-        self.stall_s = max(STALL_S, service.config.raft.election_timeout_ms / 1000)
+        self.stall_s = max(STALL_S, config.raft.election_timeout_ms / 1000)
         self.start_s = START_S + self.stall_s
         self._is_informed = False
         self._waiters: list[_Waiter] = []
@@ -180,7 +183,7 @@ class MasterTracker:
 
     def update(self) -> Topology:
         """Take in the node's status and the peers' reports, and return the result."""
-        status, now = self._service.status(), self._clock()
+        status, now = self._node.status(), self._clock()
         if now - self._updated_at > PAUSE_S:
             self._awake_since = now
         self._updated_at = now
@@ -207,7 +210,7 @@ class MasterTracker:
         reaches_master = master is not None and self._reaches(status, master.node_id)
         if self.report != (own := own._replace(master=master, reaches_master=reaches_master)):
             self.report = own
-            self.on_report_changed()
+            self._on_report_changed()
 
         members = (name for name in names if name in reports and name in status.peers)      # not one that waits to join
         others = [reports[name] for name in members if self._reaches(status, name)]
@@ -216,7 +219,7 @@ class MasterTracker:
         return topology
 
     def _reaches(self, status: NodeStatus, name: str) -> bool:
-        return name == status.node_id or self._service.peers.is_responsive(name)
+        return name == status.node_id or self._peers.is_responsive(name)
 
     def _conclude(
         self, status: NodeStatus, nodes: Mapping[str, Instance], reports: Sequence[Report], *, is_awake: bool
@@ -254,7 +257,7 @@ class MasterTracker:
         self._suspect_since = {
             peer: self._suspect_since.get(peer, now)
             for peer in status.membership.peers_of(status.node_id)
-            if peer not in status.peers or not self._service.peers.has_link(peer)
+            if peer not in status.peers or not self._peers.has_link(peer)
         }
 
     def _own_health(self, status: NodeStatus) -> Health:
@@ -263,8 +266,8 @@ class MasterTracker:
         return Health.DISK_FULL if status.disk_exhausted else Health.SERVING
 
     def _describe(self, status: NodeStatus, name: str, report: Report | None, now: float) -> Instance:
-        config, source = self._service.config, status if name == status.node_id else status.peers.get(name)
-        patience_s = self.stall_s if self._service.peers.has_link(name) else CONFIRMATION_S
+        config, source = self._config, status if name == status.node_id else status.peers.get(name)
+        patience_s = self.stall_s if self._peers.has_link(name) else CONFIRMATION_S
         is_down = now - self._suspect_since.get(name, now) >= patience_s
         return Instance(
             name,

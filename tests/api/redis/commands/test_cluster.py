@@ -51,6 +51,7 @@ def view(served, monkeypatch):
             reports[name][REPORT_FIELD] = Report(Health.SERVING, master, 0).encode()
         changed = replace(status, node_id="node-1", leader=leader, membership=membership, peers=peers, reports=reports)
         monkeypatch.setattr(served.service, "status", lambda: changed)
+        monkeypatch.setattr(served.server.clients.masters, "_node", served.service)
         monkeypatch.setattr(served.service.peers, "is_responsive", lambda name: name not in down)
 
     return set_view

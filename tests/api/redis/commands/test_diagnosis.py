@@ -99,7 +99,7 @@ def test_info_counts_the_commands_of_scripts_and_the_kinds_of_clients(served, co
 
 
 def test_latencystats_has_the_percentiles_since_the_reset(served, conn):
-    observe = served.server._clients.stats.sessions.observe
+    observe = served.server.clients.stats.sessions.observe
     observe("redis_hget", "OK", 5.0), observe("redis_hset", "OK", 5.0)
     conn("config resetstat")
     for seconds in [0.0008] * 50 + [0.008] * 50:

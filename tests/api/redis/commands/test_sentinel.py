@@ -39,6 +39,7 @@ def test_another_name_is_not_known(conn: Client) -> None:
 def test_a_node_without_a_leader_names_no_master(served, conn, monkeypatch):
     status = replace(served.node.call(served.service.status), leader="")
     monkeypatch.setattr(served.service, "status", lambda: status)
+    monkeypatch.setattr(served.server.clients.masters, "_node", served.service)
     monkeypatch.setattr(sentinel, "ELECTION_WAIT_S", 0)
     assert conn("sentinel masters")[0][b"flags"] == b"s_down,master,disconnected"
     for command in ("master", "get-master-addr-by-name"):
@@ -51,9 +52,9 @@ def test_a_failover_needs_a_replica(served, conn):
 
 @pytest.mark.parametrize(("is_full", "role"), [(False, b"master"), (True, b"slave")])
 def test_stackexchange_redis_is_kept_off_a_full_replica(served, conn, monkeypatch, is_full, role):
-    own = served.node.call(served.server._clients.masters.update)
+    own = served.node.call(served.server.clients.masters.update)
     seen = own._replace(master=own.master._replace(node_id="other"), status=replace(own.status, disk_exhausted=is_full))
-    monkeypatch.setattr(served.server._clients.masters, "update", lambda: seen)
+    monkeypatch.setattr(served.server.clients.masters, "update", lambda: seen)
     conn("config get replica-read-only")
     assert conn("role")[0] == role
 
@@ -65,8 +66,8 @@ def test_only_a_long_outage_closes_connections(served, conn):
     conn("config get slave-read-only")
     served.node.call(served.server.failover.stop)
     closed: list[Session] = []
-    monitor = FailoverMonitor(served.server._clients, closed.append)
-    healthy, now = served.node.call(served.server._clients.masters.update), time.monotonic()
+    monitor = FailoverMonitor(served.server.clients, closed.append)
+    healthy, now = served.node.call(served.server.clients.masters.update), time.monotonic()
     cut_off = healthy._replace(status=replace(healthy.status, leader=""), is_current=False)
     for topology, elapsed_s in ((cut_off, 0), (cut_off, 2), (healthy, 3), (cut_off, 4), (cut_off, 6)):
         monitor.check(topology, now + elapsed_s)
@@ -82,8 +83,8 @@ def test_a_pause_of_the_node_does_not_use_up_the_grace(served, conn):
     conn("ping")
     served.node.call(served.server.failover.stop)
     closed: list[Session] = []
-    monitor = FailoverMonitor(served.server._clients, closed.append)
-    healthy, now = served.node.call(served.server._clients.masters.update), time.monotonic()
+    monitor = FailoverMonitor(served.server.clients, closed.append)
+    healthy, now = served.node.call(served.server.clients.masters.update), time.monotonic()
     cut_off = healthy._replace(status=replace(healthy.status, leader=""), is_current=False)
     for elapsed_s in (0, 10, 12):
         monitor.check(cut_off, now + elapsed_s)

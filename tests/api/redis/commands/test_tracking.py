@@ -226,7 +226,7 @@ def test_expiry_eviction_and_a_full_table_invalidate(serve):
     served.node.pass_time(200)
     assert served.connect().replies("GET a", "HLEN h") == [None, 0]
     assert sorted(invalidated(client)) == [b"a", b"h"]
-    served.server._clients.invalidations.limit_bytes = 1000
+    served.server.clients.invalidations.limit_bytes = 1000
     client.replies("MGET a b c")
     assert invalidated(client) == [b"a"]
     other = served.connect()

@@ -82,7 +82,7 @@ def test_a_subscription_precedes_the_next_command_of_another_connection(nodes, m
     leader, channel = nodes[0], f"result-{earlier.replace(' ', '-')}"
     subscriber, other = leader.connect("SUBSCRIBE previous"), leader.connect("PING")
     counted = leader.node.loop.create_future()
-    monkeypatch.setattr(leader.server._clients.counts, "share", lambda: counted)
+    monkeypatch.setattr(leader.server.clients.counts, "share", lambda: counted)
     commands = ["UNSUBSCRIBE previous"] * (earlier != "none") + [f"SUBSCRIBE {channel}"]
     count = len(commands)
     if earlier == "unconfirmed":
@@ -110,7 +110,7 @@ def test_a_follower_asks_for_the_start_before_a_later_read(nodes, monkeypatch) -
     """Otherwise a script could write after the read, and its message would count as earlier than the subscription."""
     follower = nodes[1]
     subscriber, reader = follower.connect("SUBSCRIBE previous"), follower.connect("PING")
-    starts, waiting_reads = follower.server._clients.script_messages.starts, []
+    starts, waiting_reads = follower.server.clients.script_messages.starts, []
     begin, ingress = starts.begin, follower.node.runtime.node.ingress
     monkeypatch.setattr(starts, "begin", lambda: waiting_reads.append(ingress.reads_waiting) or begin())
     with follower.node.paused():
@@ -149,4 +149,4 @@ def test_a_held_message_from_before_is_not_delivered(nodes, monkeypatch) -> None
 def test_a_subscription_is_forgotten_as_new_once_its_node_has_caught_up(nodes) -> None:
     _, follower = nodes
     follower.connect("SUBSCRIBE a b", "PSUBSCRIBE c*", "UNSUBSCRIBE a")
-    follower.node.until(lambda: not follower.server._clients.channels._starts)
+    follower.node.until(lambda: not follower.server.clients.channels._starts)

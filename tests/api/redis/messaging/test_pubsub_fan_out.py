@@ -23,7 +23,7 @@ def shortest_slices(monkeypatch):
 
 
 def test_many_channels_are_added_and_removed_in_chunks_and_confirmed_in_order(served, conn) -> None:
-    channels, counts = served.server._clients.channels, [0]
+    channels, counts = served.server.clients.channels, [0]
 
     async def count_in_each_iteration() -> None:
         while counts[-1] or len(counts) == 1:

@@ -55,8 +55,9 @@ class Side:
 
     def __init__(self) -> None:
         self.loses = False
-        self.requests, self.local = PeerRequests(self, lambda: None), PubSubRegistry()
-        self.counts = SubscriberCounts(self.requests, self.local, 1 << 20)
+        self.requests = PeerRequests(self, lambda: None)
+        self.local = PubSubRegistry(1 << 20, lambda name, kind: self.counts.note_change(name, kind))
+        self.counts = SubscriberCounts(self.requests, self.local, 1 << 20, lambda peers: None)
 
     def send(self, node_id: str, frame: bytes) -> bool:
         for opcode, _, code, request_id, body in () if self.loses else FrameReader(1 << 20).feed(frame):

@@ -37,8 +37,8 @@ class Nodes:
             return self.unlinked.isdisjoint((name, peer)) and (name, peer) not in self.broken
 
         peers = SimpleNamespace(has_link=has_link, is_responsive=has_link)
-        service = SimpleNamespace(config=NodeConfig(), peers=peers, status=lambda: self._status_of(name))
-        return MasterTracker(service, lambda: self.now)
+        node = SimpleNamespace(status=lambda: self._status_of(name))
+        return MasterTracker(NodeConfig(), node, peers, lambda: None, lambda: self.now)
 
     def _status_of(self, name: str) -> NodeStatus:
         others = set(NODES) - {name}
