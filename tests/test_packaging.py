@@ -115,7 +115,7 @@ def test_other_systems_get_the_client_and_none_of_the_server_s_dependencies(setu
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     listed = map(Requirement, [*project["build-system"]["requires"], *project["project"]["dependencies"]])
     needed = {each.name for each in listed if not each.marker or each.marker.evaluate({"sys_platform": platform})}
-    assert needed == {"setuptools", "click", "cryptography", "orjson", "pyyaml", "rich", "xxhash"}
+    assert needed == {"setuptools", "anycrc", "click", "cryptography", "orjson", "pyyaml", "rich", "xxhash"}
 
 
 def test_without_python_s_headers_only_the_client_is_built(setup, monkeypatch, tmp_path):

@@ -5,8 +5,8 @@
 * `target`: the server for which values are encoded
 * `lost_keys`: the fields of the file that `fastkv site rejoin` saves
 
-It is pure Python and imports nothing, because both the compiled core and a client-only installation use it. The encoder
-is `_core/redis/helpers/rdb_writer.pyx`.
+It is pure Python and imports no other part of fastkv, because both the compiled core and a client-only installation use
+it. The encoder is `_core/redis/helpers/rdb_writer.pyx`.
 """
 
 SUMMARY_FIELD = b"fastkv-summary"

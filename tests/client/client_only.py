@@ -9,7 +9,7 @@ from pathlib import Path
 import fastkv
 
 SERVER_PACKAGES = ["uvloop", "lmdb", "httptools", "lupa", "prometheus_client", "argon2", "websockets"]
-COMMAND_PACKAGES = ["click", "yaml", "rich", "cryptography", "orjson"]
+COMMAND_PACKAGES = ["click", "yaml", "rich", "cryptography", "orjson", "anycrc"]
 
 _NOT_ON_MACOS = (
     "os.O_DIRECT os.eventfd os.fdatasync os.pidfd_open os.pipe2 os.posix_fadvise os.posix_fallocate "

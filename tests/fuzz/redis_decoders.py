@@ -15,7 +15,7 @@ from fastkv._core.redis.collections.collection import MemoryPages
 from fastkv._core.redis.collections.tree_node import CorruptCollection
 from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.footprint import Footprint
-from fastkv._core.redis.helpers.rdb_writer import RdbWriter, crc64
+from fastkv._core.redis.helpers.rdb_writer import RdbWriter
 from fastkv._core.redis.leader.executor import Job
 from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
 from fastkv._core.state.apply import CorruptEntry
@@ -26,6 +26,7 @@ from fastkv.import_export.follow.translator import Translator
 from fastkv.import_export.formats.rdb import read_rdb
 from fastkv.import_export.records import BadImportError
 from fastkv.import_export.redis.sync_stream import SyncStream
+from fastkv.rdb.checksum import crc64
 from fastkv.rdb.documents import cbor_as_json
 from fastkv.rdb.values import INVALID_DATA
 from fastkv.service.principal import Caller
@@ -152,7 +153,7 @@ def restore(data: bytes) -> None:
 
 
 def read_file(data: bytes) -> None:
-    list(read_rdb(BytesIO(data + struct.pack("<Q", crc64(data))), verify=True, expired=True))
+    list(read_rdb(BytesIO(data + struct.pack("<Q", crc64(data, 0))), verify=True, expired=True))
 
 
 def files() -> list[bytes]:

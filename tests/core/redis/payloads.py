@@ -2,7 +2,7 @@
 
 import struct
 
-from fastkv._core.redis.helpers.rdb_writer import crc64
+from fastkv.rdb.checksum import crc64
 from tests.core.redis.local import words
 
 SMALL_VALUES = [
@@ -16,7 +16,7 @@ SMALL_VALUES = [
 
 def payload(body, version=10):
     body += struct.pack("<H", version)
-    return body + struct.pack("<Q", crc64(body))
+    return body + struct.pack("<Q", crc64(body, 0))
 
 
 def length(number):

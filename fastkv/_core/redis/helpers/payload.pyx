@@ -9,8 +9,8 @@ from fastkv._core.limits cimport Limit
 from fastkv._core.redis.context cimport Context
 
 from fastkv._core.redis.errors import ReplyError
-from fastkv._core.redis.helpers.rdb_writer import crc64
 from fastkv.rdb import cursor as rdb
+from fastkv.rdb.checksum import crc64
 
 cdef enum:
     LAST_REDIS_VERSION = 14

@@ -4,7 +4,6 @@ from typing import final
 from fastkv._core.redis.workspace import Pages
 from fastkv.rdb.target import Target
 
-def crc64(data: bytes | memoryview, crc: int = 0) -> int: ...
 def is_unportable_stream(head: bytes, pages: Pages) -> bool: ...
 
 @final

@@ -35,7 +35,8 @@ from fastkv._core.state.pages cimport store_big_endian
 from fastkv._core.unix_time cimport shift_time
 
 from fastkv._core.redis.collections.collection import open_head
-from fastkv.rdb import checksum, documents, kinds
+from fastkv.rdb import documents, kinds
+from fastkv.rdb.checksum import crc64
 
 cdef enum:
     CHUNK_BYTES = 64 << 10
@@ -52,16 +53,6 @@ cdef enum:
     STREAM_WITH_ACTIVE_TIMES = 21
 
 cdef bytes RECORD_KINDS = bytes([0, 1, 4, 2, 5, 19, 7])        # by KeyType
-cdef uint64_t[256] crc_table = checksum.crc_table()
-
-
-def crc64(const uint8_t[::1] data not None, uint64_t crc=0):
-    """Continue Redis' checksum over `data`, without holding the GIL."""
-    cdef Py_ssize_t i
-    with nogil:
-        for i in range(data.shape[0]):
-            crc = crc_table[<uint8_t>crc ^ data[i]] ^ crc >> 8
-    return crc
 
 
 @cython.final
