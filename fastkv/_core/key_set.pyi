@@ -6,6 +6,8 @@ type _Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
 EVERY_DB: int
 MAX_INLINE_RANGES: int
 
+def implied_channels(ranges: Iterable[_Range]) -> dict[_Range, _Range]: ...
+
 @final
 class KeySet:
     @property

@@ -92,6 +92,11 @@ cdef int point_to(Spans* spans, list ranges) except -1:
     return 0
 
 
+def implied_channels(ranges):
+    """Map each range of database 0 to the channels of the same names, which it granted up to protocol version 11."""
+    return {each: (each[0], each[1], PRIVATE_DB) for each in ranges if each[2:] in ((), (0,))}
+
+
 @cython.final
 cdef class KeySet:
     """The union of some ranges. It never changes, so callers can share it."""
@@ -113,13 +118,11 @@ cdef class KeySet:
         PyMem_Free(self.in_every_db.items)
 
     def with_implied_channels(self):
-        """Return the set with the channels that are named like its keys of database 0, as up to protocol version 11."""
+        """Return the set with the `implied_channels` of its keys."""
         cdef KeySet result = KeySet.__new__(KeySet)
-        cdef list ranges = list(self.internal_ranges)
-        for start, end in self.internal_ranges:
-            if (keys := db0_range(start, end)) is not None:
-                ranges.append(internal_range(PRIVATE_DB, keys[0], keys[1]))
-        result.store(merge_ranges(ranges), self.every_db_ranges)
+        keys = filter(None, [db0_range(start, end) for start, end in self.internal_ranges])
+        channels = [internal_range(db, start, end) for start, end, db in implied_channels(keys).values()]
+        result.store(merge_ranges(self.internal_ranges + channels), self.every_db_ranges)
         result.fits_inline = self.fits_inline       # a request has the form that an older node gives it
         return result
 

@@ -16,7 +16,7 @@ from fastkv._core.codes import (
     MAX_KEY_BYTES,
     PRIVATE_DB,
 )
-from fastkv._core.key_set import EVERY_DB
+from fastkv._core.key_set import EVERY_DB, implied_channels
 from fastkv._core.log.command import prefix_end
 
 ADMIN = "admin"
@@ -175,8 +175,7 @@ class AuthDocument:
 
 
 def _with_implied_channels(ranges: tuple[Range, ...]) -> tuple[Range, ...]:
-    implied = [(each[0], each[1], CHANNELS) for each in ranges if each[2:] in ((), (0,))]
-    return tuple(dict.fromkeys((*ranges, *implied)))
+    return tuple(dict.fromkeys((*ranges, *implied_channels(ranges).values())))
 
 
 def encode_user(user: User) -> dict[str, Any]:

@@ -25,7 +25,8 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from fastkv.kv.auth import CHANNELS, EXPLICIT_CHANNELS, SECURED, AuthDocument, User, decode_user, encode_user
+from fastkv._core.key_set import implied_channels
+from fastkv.kv.auth import EXPLICIT_CHANNELS, SECURED, AuthDocument, User, decode_user, encode_user
 
 SITES = "sites"
 """Takes the place of the deployment in a cluster that has sites, and has never been a shard."""
@@ -103,9 +104,8 @@ class _Document:
 def _with_implied_channels(role: _Entry) -> _Entry:
     lists = {name: role.items_of(name) for name in role.lists}
     for ranges in lists["reads"], lists["writes"]:
-        for granted, stamp in list(ranges.items()):
-            if isinstance(granted, tuple) and granted[2:] in ((), (0,)):
-                ranges.setdefault((*granted[:2], CHANNELS), stamp)
+        for keys, channels in implied_channels(each for each in ranges if isinstance(each, tuple)).items():
+            ranges.setdefault(channels, ranges[keys])
     return role.with_items(lists)
 
 

@@ -14,6 +14,7 @@ from fastkv._core.state.digest cimport digest_record
 
 import json
 
+from fastkv._core.key_set import implied_channels
 from fastkv._core.log.as_user import user_id_of
 
 KEY = b"A"
@@ -28,9 +29,8 @@ cdef KeySet union_of(list roles, str access):
 
 
 cdef int add_implied_channels(dict role) except -1:
-    """Do what `kv.auth.AuthDocument.with_explicit_channels` does."""
     for access in ("reads", "writes"):
-        role[access] += [[each[0], each[1], PRIVATE_DB] for each in role[access] if each[2:] in ([], [0])]
+        role[access] += implied_channels(map(tuple, role[access])).values()
     return 0
 
 
