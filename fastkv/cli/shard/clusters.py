@@ -1,15 +1,15 @@
 """Requests to the clusters of a sharded deployment."""
 
 import asyncio
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from fastkv.cli.client_factory import async_client
 from fastkv.cli.node_status import canonical_address
+from fastkv.cli.polling import async_polls
 from fastkv.cli.reachable import find_addresses
-from fastkv.cli.shard.waiting import POLL_S, NotYet
+from fastkv.cli.shard.waiting import NotYet
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.dialer import Dialer
@@ -101,8 +101,8 @@ class Clusters:
 
     async def at_endpoints(self, endpoints: str) -> list[Description]:
         """Describe each cluster that one of the endpoints belongs to, even without a leader."""
-        addresses, deadline = list(map(str, parse_endpoints(endpoints))), time.monotonic() + self.timeout_s
-        while True:
+        addresses = list(map(str, parse_endpoints(endpoints)))
+        async for _ in async_polls(self.timeout_s):
             outcomes = await asyncio.gather(*map(self._describe_endpoint, addresses))
             found: list[Description] = []
             for node in [each for each in outcomes if isinstance(each, Description)]:
@@ -113,9 +113,7 @@ class Clusters:
             errors = [each for each in outcomes if isinstance(each, FastKVError)]
             if refusals := [each for each in errors if not isinstance(each, NotDone)]:
                 raise refusals[0]
-            if time.monotonic() >= deadline:
-                raise Unavailable("no node is reachable: " + "; ".join(map(str, errors)))
-            await asyncio.sleep(POLL_S)
+        raise Unavailable("no node is reachable: " + "; ".join(map(str, errors)))
 
     async def _describe_endpoint(self, address: str) -> Description | FastKVError:
         """Describe the node at one of the operator's addresses, which may be the only way to it."""

@@ -9,8 +9,6 @@ from fastkv.errors import ChangeRefused, NotDone, OutcomeUnknown
 Report = Callable[[str], None]
 """Prints progress and warnings."""
 
-POLL_S = 0.1
-
 
 class NotYet(NotDone):
     """A step waits for the clusters, and has changed nothing."""
