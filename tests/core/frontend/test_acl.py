@@ -5,7 +5,7 @@ import random
 import pytest
 
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.key_set import EVERY_DB
+from fastkv._core.key_set import EVERY_DB, KeySet
 from fastkv._core.operations import KeyAccess
 
 KEYS = [b"", b"a", b"a/", b"a/b", b"a/c", b"b", b"b\xff", b"c"]
@@ -54,3 +54,20 @@ def test_a_range_of_every_database_grants_no_channel() -> None:
     for access in KeyAccess.READS, KeyAccess.WRITES:
         assert not grants.covers_channels(access, b"a", b"a\0")
         assert grants.covers_everything(access) == (access == KeyAccess.WRITES)
+
+
+@pytest.mark.parametrize(
+    ("granted", "expected"),
+    [
+        ((b"", b""), [True, True]),
+        ((b"a", b"b"), [True, False]),
+        ((b"a", b"b", 0), [True, False]),
+        ((b"\xff", b"", 0), [False, True]),
+        ((b"", b"", 1), [False, False]),
+        ((b"", b"", EVERY_DB), [False, False]),
+    ],
+)
+def test_only_keys_of_database_0_imply_channels(granted: tuple, expected: list[bool]) -> None:
+    grants = Grants()
+    grants.replace(KeySet([granted]).with_implied_channels(), [])
+    assert [grants.covers_channels(KeyAccess.READS, name, name + b"\0") for name in (b"a", b"\xff")] == expected
