@@ -112,10 +112,7 @@ spec:
             - {name: FASTKV_PASSWORD_FILE, value: /etc/kvstore-admin/password}
             - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
             - {name: KV_ADVERTISE_HOST, value: "$(POD_NAME).kvstore-peers"}
-            # An image of release 0.5 knows only the following variables.
             - {name: KV_REDIS_ADVERTISE_ADDRESS, value: "$(POD_NAME).kvstore-peers:6379"}
-            - {name: KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "$(POD_NAME).kvstore-peers:7000"}
-            - {name: KV_ETCD_ADVERTISE_URL, value: "https://$(POD_NAME).kvstore-peers:2379"}
           ports:
             - {name: etcd, containerPort: 2379}
             - {name: http, containerPort: 8081}

@@ -155,10 +155,6 @@ print(*tomllib.load(sys.stdin.buffer)["build-system"]["requires"], sep="\n")' <"
 
 # Install the dependencies, the `fastkv` command and a link to the sources. `build_extensions` does the compiling.
 _install_package() {
-    # 0.1 and 0.2.0 were installed under the name of the import package; two distributions would own the same files.
-    if compgen -G "$VENV/lib/python3*/site-packages/fastkv-*.dist-info" >/dev/null; then
-        "$VENV/bin/python" -m pip uninstall --quiet --yes fastkv >&2
-    fi
     FASTKV_CLIENT_ONLY=1 "$VENV/bin/python" -m pip "${PIP_INSTALL[@]}" --no-build-isolation --editable "$ROOT${1:+[$1]}" >&2
 }
 

@@ -15,7 +15,7 @@ FILES = (
 )  # fmt: skip
 VALUES = (
     "nameOverride=kvstore",
-    "advertisedHost=$(POD_NAME).kvstore-peers",     # valid in any namespace, and in the certificates of release 0.3
+    "advertisedHost=$(POD_NAME).kvstore-peers",     # valid in any namespace, and in existing certificates
     "tls.certManager.enabled=true",
 )
 HEADER = "# Generated from deploy/helm/fastkv by scripts/manifests.py. See docs/kubernetes.md#without-helm.\n"

@@ -339,8 +339,6 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
     if as_json:
         print_json({what: found})
         return
-    for each in found.values() if what == "users" else ():
-        each.setdefault("passwords", int(each["password"]))     # release 0.5 does not count them
 
     def cell(column: str, value: Any) -> str:
         if column == "ends_ms":

@@ -21,10 +21,8 @@ from fastkv.errors import (
     ChangeRefused,
     FastKVError,
     NotDone,
-    RequestError,
     Timeout,
     Unavailable,
-    Unsupported,
     WrongCluster,
 )
 from fastkv.wire.client import RESERVE_CLIENT_ID
@@ -69,14 +67,6 @@ def fetch_backup[T](
     raise kind(f"backup failed on every node: {causes}")
 
 
-async def send_report(kv: AsyncClient, request: dict[str, Any]) -> dict[str, Any]:
-    """Send a request of `service.backup_reports`. Raises FastKVError."""
-    try:
-        return await kv.admin(request)
-    except RequestError as error:       # older nodes take an unknown action for a change of the members
-        raise Unsupported(f"the request needs release 0.6 and the permission `backup` ({error})") from None
-
-
 def report_backup(endpoints: str, saved: dict[str, Any]) -> None:
     """Tell the nodes that a backup is verified and stored, for their metric.
 
@@ -87,7 +77,7 @@ def report_backup(endpoints: str, saved: dict[str, Any]) -> None:
         found = (await kv._router.seed.describe(None, Ask.DESCRIPTION)).cluster.name
         if found != saved["cluster"]:
             raise WrongCluster(f"the node belongs to cluster {found!r}")
-        await send_report(kv, {"do": "backup_saved"})
+        await kv.admin({"do": "backup_saved"})
 
     outcomes = list(query_endpoints(endpoints, REPORT_TIMEOUT_S, report).values())
     if "shard" in saved and all(isinstance(outcome, FastKVError) for outcome in outcomes):

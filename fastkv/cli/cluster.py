@@ -316,12 +316,12 @@ def _cluster_view(endpoints: str, timeout_s: float) -> dict[str, Any]:
 
 
 def _versions(result: dict[str, Any]) -> dict[str, Any]:
-    """Return a node's release, its protocol version and the cluster's protocol version; all None before 0.2.0."""
+    """Return a node's release, its protocol version and the cluster's protocol version."""
     known = result["nodes"].get(result["local_node_id"], {})
     return {
         "release": known.get("release"),
         "protocol_version": known.get("protocol_version"),
-        "cluster_protocol_version": result.get("protocol_version"),
+        "cluster_protocol_version": result["protocol_version"],
     }
 
 

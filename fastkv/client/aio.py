@@ -8,8 +8,7 @@ from typing import Any, Self, SupportsIndex
 
 from fastkv.client.addresses import DEFAULT_ENDPOINT, parse_endpoints
 from fastkv.client.admin import AdminMixin
-from fastkv.client.batch_sender import BatchWriter
-from fastkv.client.bulk_writes import BulkWriter, delete_individually, normalize_pairs
+from fastkv.client.bulk_writes import normalize_pairs
 from fastkv.client.coalescing import SMALL_BYTES, unwrap_item, unwrap_revision
 from fastkv.client.connection import Reply
 from fastkv.client.environment import (
@@ -54,7 +53,7 @@ from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch, watch_request
 from fastkv.client.watch_stream import ChangeFeed
 from fastkv.codec import CommandFlag, FrameFlag, Kind, Opcode, Status, encode_command
-from fastkv.errors import AnswerLost, Moved, PreconditionFailed, Unsupported
+from fastkv.errors import AnswerLost, Moved, PreconditionFailed
 from fastkv.wire.client import (
     PINNED_CLIENT_ID,
     RESERVE_CLIENT_ID,
@@ -77,7 +76,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     * `OutcomeUnknown`, for writes only: the write was sent, but no response arrived in time.
     * `Unauthenticated` or `PermissionDenied`, if the cluster requires authentication.
     * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 65,000 bytes.
-    * `InvalidDatabase`, if the cluster has no database `db`, or `Unsupported`, if it does not support databases yet.
+    * `InvalidDatabase`, if the cluster has no database `db`.
     * `WrongType`, if a write stores a string and the key holds a JSON document or a Redis collection.
     * `CrossSlot` or `Sharded`, if a sharded cluster cannot execute the call; see docs/scale-out.md.
     * `ClientClosed`, after `close`.
@@ -175,7 +174,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             Unavailable: No node responded in time.
             WrongCluster: The nodes belong to a different cluster.
             Unauthenticated: The credentials were rejected.
-            Unsupported: The nodes do not support this client's protocol version, or a `db` other than 0.
+            Unsupported: The nodes run a release before 0.6, or are pinned to a protocol version below 11.
 
         Example:
             kv = fastkv.AsyncClient("localhost:9001")
@@ -367,15 +366,15 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """Delete all keys with a prefix.
 
         The keys are deleted atomically, at one revision. A range that exceeds the limits of one request is deleted in
-        chunks, so other clients may see a partial result. A cluster that is still being upgraded and lacks range
-        deletes deletes each key separately. With shards, it covers all of them, each at a revision of its own.
+        chunks, so other clients may see a partial result. With shards, it covers all of them, each at a revision of
+        its own.
 
         Args:
             prefix: The key prefix.
             timeout: The time limit for the whole call, in seconds.
 
         Returns:
-            The number of keys deleted. After a range delete, its `revision` attribute is the (last) revision.
+            The number of keys deleted. Its `revision` attribute is the (last) revision.
 
         Raises:
             PartlyDone: Only some keys were deleted. Call again to delete the rest.
@@ -405,12 +404,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
 
     async def _delete_prefix(self, prefix: Text, timeout_s: float | None) -> int:
         remaining_s, (first, end) = self._remaining_timeout(timeout_s), prefix_range(prefix)
-        try:
-            return await RangeDeletion(self._router, remaining_s).run(first, end)
-        except Unsupported:
-            seed = self._router.seed
-            deletes = BulkWriter(BatchWriter(seed.cluster, seed.sessions, Opcode.DELETE, Kind.ENTRY_DELETE))
-            return await delete_individually(self.scan, deletes, key_bytes(prefix, bound=True), remaining_s)
+        return await RangeDeletion(self._router, remaining_s).run(first, end)
 
     async def incr(
         self, key: Text, by: int = 1, *, ttl: Duration | None = None, timeout: float | None = None  # noqa: ASYNC109

@@ -16,7 +16,7 @@ from fastkv.client.marshalling import ITEMS, error_from_reply, item_from_reply
 from fastkv.client.results import Item
 from fastkv.client.retry import AttemptResult, RetryState
 from fastkv.client.session import Session, Sessions
-from fastkv.codec import Batch, Opcode, Status, encode_command, encode_reads, encode_writes
+from fastkv.codec import Batch, Kind, Opcode, Status, encode_command, encode_reads, encode_writes
 from fastkv.errors import FastKVError
 from fastkv.wire.client import encode_get
 
@@ -41,15 +41,11 @@ class SendPermit(NamedTuple):
 
 
 class BatchWriter:
-    """Sends writes of one kind in batches."""
+    """Sends puts in batches."""
 
-    def __init__(
-        self, cluster: Cluster, sessions: Sessions | None, opcode: int, kind: int, lease: int | None = None
-    ) -> None:
+    def __init__(self, cluster: Cluster, sessions: Sessions | None, lease: int | None = None) -> None:
         self._cluster = cluster
         self._sessions = sessions
-        self._opcode = opcode
-        self._kind = kind
         self._lease = lease
 
     @asynccontextmanager
@@ -72,12 +68,12 @@ class BatchWriter:
         on_outcome: OutcomeCallback,
         waiting: list[asyncio.Future[Any]] | None = None,
     ) -> Batch:
-        """Write up to `permit.max_count` (key, argument) pairs, and wait until all have finished.
+        """Write up to `permit.max_count` (key, value) pairs, and wait until all have finished.
 
         The returned batch counts the ordinary responses, whose revisions go to the futures in `waiting`, if given. All
         other outcomes go to `on_outcome`. Raises only if no node could accept the batch, so nothing was sent.
         """
-        batch = encode_writes(self._opcode, part, permit.numbers(), self._lease, waiting)
+        batch = encode_writes(Opcode.PUT, part, permit.numbers(), self._lease, waiting)
         retry = RetryState(writes=True, idempotent=permit.session is not None)
         unfinished = await self._cluster.send_batch(permit.deadline, batch, retry)
         await _retry_individually(
@@ -96,7 +92,7 @@ class BatchWriter:
         """Finish one write after its first attempt, and report its outcome."""
         try:
             reply = await self._retry_write(permit, pair, permit.numbers(number), attempt)
-            if reply.status != Status.OK and (self._opcode, reply.status) != (Opcode.DELETE, Status.KEY_NOT_FOUND):
+            if reply.status != Status.OK:
                 raise error_from_reply(reply)
         except FastKVError as error:
             on_outcome(number, error)
@@ -107,15 +103,13 @@ class BatchWriter:
         self, permit: SendPermit, pair: tuple[bytes, bytes], numbers: tuple[int, int] | None, attempt: AttemptResult
     ) -> Reply:
         key, value = pair
-        command = encode_command(self._kind, key, value, lease=self._lease, session=numbers)
+        command = encode_command(Kind.ENTRY_PUT, key, value, lease=self._lease, session=numbers)
         if self._sessions is None or permit.session is None:
             retry = RetryState(writes=True)
-            return await self._cluster.request_with_retries(permit.deadline, self._opcode, command, retry, attempt)
-        reply = await self._sessions.send_until_answered(
-            permit.session, permit.deadline, self._opcode, command, attempt
-        )
+            return await self._cluster.request_with_retries(permit.deadline, Opcode.PUT, command, retry, attempt)
+        reply = await self._sessions.send_until_answered(permit.session, permit.deadline, Opcode.PUT, command, attempt)
         return reply or await self._sessions.execute(
-            permit.deadline, self._opcode, self._kind, key, value, None, self._lease
+            permit.deadline, Opcode.PUT, Kind.ENTRY_PUT, key, value, None, self._lease
         )
 
 

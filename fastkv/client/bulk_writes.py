@@ -10,8 +10,7 @@ from fastkv.client.batch_sender import DEFAULT_BATCH_SIZE, BatchReader, BatchWri
 from fastkv.client.connection import Reply
 from fastkv.client.marshalling import key_bytes, revision_of, text_bytes
 from fastkv.client.results import Item, Pairs
-from fastkv.client.scan import PAGE_ITEMS, Scan
-from fastkv.codec import FrameFlag, Status, encode_pairs, prefix_end
+from fastkv.codec import FrameFlag, Status, encode_pairs
 from fastkv.errors import FastKVError, Moved, NotDone, OutcomeUnknown, PartlyDone
 
 WORKERS = 4
@@ -22,7 +21,7 @@ MAX_BATCH_BYTES = 1 << 20
 """The approximate limit on key and value bytes per batch. A single write may exceed it."""
 
 EncodedPairs = Mapping[bytes, bytes]
-"""Maps each key to the argument of its write."""
+"""Maps each key to its value."""
 RemainingTimeout = Callable[[], float | None]
 """Returns the seconds left for the call's next request, or None for the client's default timeout."""
 PLACEHOLDER = Item(b"", None)
@@ -85,7 +84,7 @@ class _UnsentWrites:
 
 
 class BulkWriter:
-    """Executes writes of one kind for many keys, in batches.
+    """Executes puts of many keys, in batches.
 
     The first write that the cluster cannot accept in time stops the call. Unsent writes are reported as not done.
     """
@@ -95,7 +94,7 @@ class BulkWriter:
         self._stopped: FastKVError | None = None
 
     async def execute(self, pairs: EncodedPairs, remaining_s: RemainingTimeout, tally: WriteTally) -> None:
-        """Write all (key, argument) pairs and record their outcomes in `tally`."""
+        """Write all (key, value) pairs and record their outcomes in `tally`."""
         left = _UnsentWrites(pairs)
         nbytes = sum(map(len, pairs)) + sum(map(len, pairs.values()))
         batch_size = max(1, min(MAX_BATCH_WRITES, MAX_BATCH_BYTES * len(left) // max(1, nbytes)))
@@ -171,29 +170,3 @@ async def read_all(reader: BatchReader, keys: list[bytes], remaining_s: Remainin
         for worker in workers:
             worker.cancel()             # after a failure, the other results are not needed
     return items
-
-
-async def delete_individually(
-    scan: Callable[..., Scan], deletes: BulkWriter, prefix: bytes, remaining_s: RemainingTimeout
-) -> int:
-    """Delete the existing keys with a prefix, one write per key, and return their number."""
-    tally = WriteTally()
-    start, end = prefix, prefix_end(prefix)
-    began_at: int | None = None
-    while True:
-        # Each page is a separate scan, so that no node has to keep a view open.
-        page = scan(start=start, end=end, limit=PAGE_ITEMS, keys_only=True, timeout=remaining_s())
-        try:
-            items = await page.next_page()
-        except FastKVError as error:
-            if not tally.done:
-                raise
-            raise PartlyDone(f"{tally.done} deleted before an error: {error}", done=tally.done) from error
-        if not items:
-            return tally.done
-        if began_at is None:
-            began_at = page.revision or 0
-        there = {item.key: b"" for item in items if item.create_revision <= began_at}
-        await deletes.execute(there, remaining_s, tally)
-        tally.finish()
-        start = items[-1].key + b"\0"

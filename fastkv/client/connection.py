@@ -23,7 +23,6 @@ from fastkv.client.settings import Settings
 from fastkv.client.timer import Timer
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import (
-    DATABASE_MIN_VERSION,
     Batch,
     FrameFlag,
     FrameReader,
@@ -38,13 +37,14 @@ from fastkv.net.certificates import describe_tls_error
 from fastkv.wire.client import (
     ANSWER_LIMIT_BYTES,
     CLIENT_ROLE,
-    CLIENT_VERSION,
     HelloReply,
     decode_hello_reply,
     encode_hello_body,
 )
 from fastkv.wire.watches import MORE_PARTS
 
+OLDEST_SERVER_VERSION = 11
+"""The protocol version of release 0.6. An older node would ignore or misread some requests."""
 HELLO_LIMIT_BYTES = 64 * 1024
 """The largest frame accepted from a server before the handshake is complete."""
 HTTP_RESPONSE_MARKER = f"frame of {int.from_bytes(b'HTTP', 'little')} bytes"
@@ -211,9 +211,8 @@ class Connection(asyncio.BufferedProtocol):
         self._peer_host = self.peer_address[0]
         if self._settings.credentials:
             self._require_privacy()
-        version = DATABASE_MIN_VERSION if self._db else CLIENT_VERSION
         hello = encode_hello_body(
-            CLIENT_ROLE, self._settings.client_id, self._settings.cluster, self._settings.credentials, version=version
+            CLIENT_ROLE, self._settings.client_id, self._settings.cluster, self._settings.credentials
         )
         try:
             reply = await self.request(Opcode.HELLO, hello, self._loop.time() + self._settings.hello_timeout_s)
@@ -227,18 +226,14 @@ class Connection(asyncio.BufferedProtocol):
             self.hello = decode_hello_reply(reply.body)
         except ValueError as error:
             raise ProtocolError(f"invalid HELLO response from {self.address}: {error}") from None
-        self._check_db_support(self._db)
+        if self.hello.newest < OLDEST_SERVER_VERSION:
+            raise Unsupported(
+                f"{self.address} is too old: it uses protocol version {self.hello.newest or 1}, and this client needs "
+                f"{OLDEST_SERVER_VERSION}. Upgrade it to release 0.6 or later; if it is pinned, finalize first"
+            )
         self._handshake_done = True
         self._frame_limit_bytes = self.hello.max_frame_bytes
         self._reader.limit_bytes = ANSWER_LIMIT_BYTES
-
-    def _check_db_support(self, db: int) -> None:
-        """Raise Unsupported if the node would ignore the database of a request, and use database 0 instead."""
-        if db and self.hello.newest < DATABASE_MIN_VERSION:
-            raise Unsupported(
-                f"cannot use database {db}: it requires protocol version {DATABASE_MIN_VERSION}, but {self.address} "
-                f"uses version {self.hello.newest or 1}; upgrade every node, and unpin cluster.protocol_version"
-            )
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -262,8 +257,6 @@ class Connection(asyncio.BufferedProtocol):
             self._require_privacy()
         if db is None:
             db = self._db if self._db and opcode not in _WITHOUT_DATABASE else 0
-        else:
-            self._check_db_support(db)
         self._last_id += 1
         request_id = self._last_id
         frame = encode_frame(opcode, 0, db, request_id, body)

@@ -16,14 +16,13 @@ from fastkv.errors import (
     PartlyDone,
     ProtocolError,
     TooLarge,
-    Unsupported,
 )
 from fastkv.model.shard_map import slot_of, slot_of_range
 from fastkv.wire.client import decode_write_result
 from fastkv.wire.transactions import decode_outcome, encode_reads
 
 DELETE_CHUNK_KEYS = MAX_KEYS_PER_ENTRY // 2
-"""Keys per chunk of a range that is too large: half the limit of a cluster of 0.3, since others may add keys."""
+"""Keys per chunk of a range that is too large for one request. A chunk that is refused too is split again."""
 ONE_SHARD_ONLY = "but only on one shard; to cover all, connect with follow_leader=True"
 
 RemainingTimeout = Callable[[], float | None]
@@ -33,7 +32,7 @@ RemainingTimeout = Callable[[], float | None]
 async def read_atomically(router: Router, keys: Sequence[bytes], timeout_s: float | None) -> list[Item] | None:
     """Read keys at one revision. Raises TooLarge if the keys or their values exceed the limits of one request.
 
-    Returns None if the cluster has no transactions yet, or if it is sharded and the keys are in several slots.
+    Returns None if the cluster is sharded and the keys are in several slots.
     """
     if router.shards and len(set(map(slot_of, keys))) > 1:
         return None
@@ -42,7 +41,7 @@ async def read_atomically(router: Router, keys: Sequence[bytes], timeout_s: floa
         reply = await router.send(keys[0], timeout_s, Route.read, Opcode.TXN, command)
         if reply.status != Status.OK:
             raise error_from_reply(reply)
-    except Unsupported, CrossSlot:
+    except CrossSlot:
         return None
     except TooLarge as error:
         raise type(error)(f"cannot read {len(keys)} keys atomically, so read fewer in each call: {error}") from None
@@ -67,8 +66,7 @@ class RangeDeletion:
     async def run(self, first: bytes, end: bytes) -> Number:
         """Delete the keys in [first, end) and return their number. An empty `end` means no upper bound.
 
-        Raises PartlyDone if only some keys were deleted, and Unsupported if the cluster does not support range deletes
-        yet.
+        Raises PartlyDone if only some keys were deleted.
         """
         router = self._router
         try:

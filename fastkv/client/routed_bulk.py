@@ -4,7 +4,6 @@ from fastkv.client.batch_sender import BatchReader, BatchWriter
 from fastkv.client.bulk_writes import BulkWriter, EncodedPairs, RemainingTimeout, WriteTally, read_all
 from fastkv.client.results import Item
 from fastkv.client.router import Route, Router, gather_all
-from fastkv.codec import Kind, Opcode
 from fastkv.errors import FastKVError, Moved
 
 
@@ -13,7 +12,7 @@ async def put_all(router: Router, pairs: EncodedPairs, lease: int | None, remain
     tally = WriteTally()
 
     async def write(route: Route, part: EncodedPairs, deadline: float) -> None:
-        writer = BulkWriter(BatchWriter(route.cluster, route.sessions, Opcode.PUT, Kind.ENTRY_PUT, lease))
+        writer = BulkWriter(BatchWriter(route.cluster, route.sessions, lease))
         await writer.execute(part, remaining_s, tally)
         moved = [key for key, error in tally.failed.items() if isinstance(error, Moved) and key in part]
         if moved and router.follows:

@@ -19,7 +19,7 @@ from fastkv.client.connection import Reply
 from fastkv.client.marshalling import error_from_reply
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
-from fastkv.codec import Consistency, Kind, Opcode, Status, encode_command
+from fastkv.codec import Consistency, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, Moved, OutcomeUnknown, ProtocolError
 from fastkv.model.shard_map import Shard, missing_slots, resolve, slot_of
 from fastkv.wire.shards import Ask, Description
@@ -33,7 +33,7 @@ class Route:
 
     def __init__(self, cluster: Cluster, sessions: Sessions | None) -> None:
         self.cluster, self.sessions = cluster, sessions
-        self.puts = RequestCoalescer(cluster, BatchWriter(cluster, sessions, Opcode.PUT, Kind.ENTRY_PUT))
+        self.puts = RequestCoalescer(cluster, BatchWriter(cluster, sessions))
         self.gets = RequestCoalescer(cluster, BatchReader(cluster, Consistency.LINEARIZABLE))
         self.describing = asyncio.Lock()
 

@@ -5,7 +5,7 @@ import os
 import ssl
 from collections.abc import Callable
 
-from fastkv.wire.credentials import encode_password
+from fastkv.wire.credentials import encode_plain
 
 log = logging.getLogger(__name__)
 
@@ -93,4 +93,4 @@ def encode_credentials(user: str, password: str, token: str) -> bytes:
         return f"Bearer {token}".encode()
     if user and not password:
         raise ValueError("`user` requires `password`")
-    return encode_password(user.encode(), password.encode()) if user else b""
+    return encode_plain(user.encode(), password.encode()) if user else b""

@@ -207,7 +207,7 @@ class ChangeFeed:
                 return refused
             await asyncio.sleep(backoff.next_s())
 
-    async def _listen(self, connection: Connection, until: int | None = None, *, in_parts: bool = True) -> Reply | None:
+    async def _listen(self, connection: Connection, until: int | None = None) -> Reply | None:
         """Stream changes from one node. Return the reply with which the node rejects or ends the watch, if it matters.
 
         Returns None if the watch can simply resume: the connection was lost, the node ended the watch, the revision
@@ -221,8 +221,6 @@ class ChangeFeed:
                 return                          # the next node resends these changes
             if isinstance(reply, Exception):
                 ended.set_result(self._lost(reply))
-            elif reply.status == Status.WATCH_ENDED and not in_parts:
-                ended.set_result(None)          # 0.2.0 may report a revision after events that it has not sent
             elif reply.status not in (Status.OK, Status.WATCH_ENDED):
                 ended.set_result(reply)
             elif reply.flags & MORE_PARTS:
@@ -240,7 +238,7 @@ class ChangeFeed:
                     if not keep_listening or (until is not None and received is not None and received >= until):
                         ended.set_result(None)
 
-        body = encode_watch(self._request._replace(after=self._received_revision), in_parts=in_parts)
+        body = encode_watch(self._request._replace(after=self._received_revision), in_parts=True)
         try:
             request_id = connection.subscribe(Opcode.WATCH, body, on_reply)
         except ConnectionLostError:
@@ -251,15 +249,12 @@ class ChangeFeed:
             connection.unsubscribe(request_id, Opcode.WATCH, encode_cancel(request_id))
         if isinstance(outcome, FastKVError):
             raise outcome
-        if in_parts and outcome is not None and outcome.status == Status.INVALID_REQUEST:
-            return await self._listen(connection, until, in_parts=False)        # 0.2.0 rejects the flag
         return outcome
 
     def _lost(self, error: Exception) -> ProtocolError | None:
         """Return the error to give up with if the response after the same revision has broken the connection twice.
 
-        A response of 0.2.0 may exceed the frame limit. Requesting it repeatedly would keep breaking the connection for
-        all other requests.
+        Requesting an invalid response repeatedly would keep breaking the connection for all other requests.
         """
         reason = error.reason if isinstance(error, ConnectionLostError) else error
         if not isinstance(reason, ProtocolError):

@@ -50,7 +50,7 @@ class Origins:
 
 
 def fit_default_limits(config: NodeConfig, origins: Origins) -> NodeConfig:
-    """Lower the size limits that are not set to what the other settings allow, so that files for 0.2 stay valid."""
+    """Lower the size limits that are not set to what the other settings allow."""
     raft, limits = config.raft, config.limits
 
     def fit(name: str, allowed_bytes: int) -> int:

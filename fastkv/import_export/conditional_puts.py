@@ -4,7 +4,7 @@ import asyncio
 from typing import NamedTuple
 
 from fastkv.client import AsyncClient, Transaction
-from fastkv.errors import CrossSlot, PreconditionFailed, RequestError, Unsupported, WrongType
+from fastkv.errors import CrossSlot, PreconditionFailed, RequestError, WrongType
 
 GROUP_PUTS = 64
 SMALL_BYTES = 1024
@@ -25,11 +25,11 @@ class ConditionalPuts:
         self._kv = kv
         self._open: tuple[list[_Put], asyncio.Task[bool]] | None = None
         """The group that still accepts puts, and the task that will commit it."""
-        self._has_transactions = True
+        self._is_sharded = False
 
     async def put(self, key: bytes, value: bytes, revision: int, ttl_s: float | None) -> None:
         """Store a value over a key of any type. Raises the same errors as `AsyncClient.put` with `if_revision`."""
-        if self._has_transactions and len(value) <= SMALL_BYTES:
+        if not self._is_sharded and len(value) <= SMALL_BYTES:
             if self._open is None or len(self._open[0]) == GROUP_PUTS:
                 puts: list[_Put] = []
                 self._open = puts, asyncio.create_task(self._commit(puts))
@@ -53,8 +53,8 @@ class ConditionalPuts:
                 transaction.require(put.key, revision=put.revision)
                 transaction.put(put.key, put.value, ttl=put.ttl_s)
             await self._kv.commit(transaction)
-        except (Unsupported, CrossSlot):        # the cluster's protocol version is too old, or it is sharded
-            self._has_transactions = False
+        except CrossSlot:
+            self._is_sharded = True
             return False
         except (PreconditionFailed, RequestError):
             return False

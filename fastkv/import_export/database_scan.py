@@ -6,7 +6,7 @@ from functools import partial
 from fastkv.client import Client, Item, SyncScan
 from fastkv.client.results import ConsistencyName
 from fastkv.codec import PRIVATE_DB
-from fastkv.errors import Compacted, InvalidDatabase, NotDone, PermissionDenied, RequestError, Unsupported
+from fastkv.errors import Compacted, InvalidDatabase, NotDone, PermissionDenied, RequestError
 
 
 class DatabaseScan:
@@ -46,8 +46,6 @@ class DatabaseScan:
             scan = self._scan(db=db, revision=revision)
             try:
                 scans.append((db, scan, scan.next_page()))
-            except Unsupported:         # the cluster's protocol version has no databases
-                break
             except InvalidDatabase:
                 self.omissions += _about(self._nonempty_from(db), "not exported, because limits.databases is too low")
                 break

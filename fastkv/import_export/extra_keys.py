@@ -12,7 +12,7 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv.client import AsyncClient, Item
 from fastkv.codec import PRIVATE_DB, prefix_end
-from fastkv.errors import InvalidDatabase, PermissionDenied, PreconditionFailed, RequestError, Unsupported
+from fastkv.errors import InvalidDatabase, PermissionDenied, PreconditionFailed, RequestError
 from fastkv.import_export.bulk_load import ImportSummary
 from fastkv.import_export.records import Entry, Refused, name_key, refused_key
 
@@ -129,7 +129,7 @@ class ExtraKeys:
             try:
                 async for page in self._scan(db, prefix):
                     yield db, [item for item in page if not self.source.has(db, item.key)]
-            except (Unsupported, InvalidDatabase):      # the cluster has neither this database nor a higher one
+            except InvalidDatabase:      # the cluster has neither this database nor a higher one
                 return
             except PermissionDenied:
                 denied.append(db)

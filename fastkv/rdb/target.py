@@ -44,10 +44,6 @@ class Target(NamedTuple):
         return self.version >= SHORT_SIZES_SINCE[self.server]
 
 
-VALKEY = Target("valkey", (9, 1))
-"""The target of `--valkey`, and the only one that a node of release 0.4 knows."""
-
-
 def parse_target(text: str) -> Target | None:
     """Parse a name such as `redis-7.2`, an image's tag, or the output of `--version`. Return None for `auto`.
 

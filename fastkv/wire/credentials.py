@@ -13,11 +13,6 @@ def encode_plain(name: bytes, password: bytes) -> bytes:
     return b"Plain " + b64encode(name + b"\0" + password)
 
 
-def encode_password(name: bytes, password: bytes) -> bytes:
-    """Return a client's credentials. They are `Basic` if possible, because release 0.4 has no `Plain`."""
-    return encode_plain(name, password) if b":" in name else b"Basic " + b64encode(name + b":" + password)
-
-
 def auth_arguments(credentials: bytes) -> list[bytes]:
     """Return the arguments of Redis' AUTH for a client's credentials: a name and a password, or a token."""
     scheme, _, secret = credentials.partition(b" ")

@@ -65,9 +65,8 @@ class Description:
     users: str
     """A digest of the users and roles."""
     slots_revision: int = 0
-    """The revision at which its slots last changed. Release 0.5 does not report it."""
-    requires_auth: bool | None = None
-    """None if the node is too old to say."""
+    """The revision at which its slots last changed."""
+    requires_auth: bool = False
     responding: tuple[str, ...] = ()
     """The names of the other shards that have answered the node's last poll."""
     conflicting: tuple[Shard, ...] = ()
@@ -75,7 +74,7 @@ class Description:
     is_unsubscribing: bool = False
     """Whether the node's subscribers of moved shard channels have yet to reach their new shard."""
     protocol_version: int = 0
-    """The cluster's protocol version. Release 0.5 does not report it."""
+    """The cluster's protocol version."""
     has_other_sites: bool = False
     """Whether the cluster has sites that could be promoted, and answers `Ask.LACKING_SITES`."""
 
@@ -121,12 +120,12 @@ class Description:
             leader=field(fields, "leader", str),
             offline=field(fields, "offline", list),
             users=field(fields, "users", str),
-            slots_revision=field(fields, "slots_revision", int, 0),
-            requires_auth=fields.get("requires_auth"),
-            responding=tuple(field(fields, "responding", list, [])),
-            conflicting=tuple(map(Shard.from_json, field(fields, "conflicting", list, []))),
-            is_unsubscribing=field(fields, "is_unsubscribing", bool, False),
-            protocol_version=field(fields, "protocol_version", int, 0),
+            slots_revision=field(fields, "slots_revision", int),
+            requires_auth=field(fields, "requires_auth", bool),
+            responding=tuple(field(fields, "responding", list)),
+            conflicting=tuple(map(Shard.from_json, field(fields, "conflicting", list))),
+            is_unsubscribing=field(fields, "is_unsubscribing", bool),
+            protocol_version=field(fields, "protocol_version", int),
             has_other_sites=field(fields, "has_other_sites", bool, False),
         )
 

@@ -16,7 +16,6 @@ import uvloop
 
 from fastkv.client import AsyncClient, connect
 from fastkv.client.backoff import Backoff
-from fastkv.version import PROTOCOL_VERSION
 from tests.client.clock import Clock
 from tests.client.relay import LIMITS, Relay, threaded
 from tests.framework.cluster import Cluster, running_cluster
@@ -33,16 +32,16 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(scope="package")
 def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Cluster]]:
-    """Provide a function that returns the shared in-process cluster of a size and a protocol version, emptied."""
+    """Provide a function that returns the shared in-process cluster of a size, emptied."""
 
     @cache
-    def start(nodes: int, version: int) -> Cluster:
-        settings = {"limits": LIMITS, "cluster": {"protocol_version": version}}
+    def start(nodes: int) -> Cluster:
+        settings = {"limits": LIMITS}
         directory = tmp_path_factory.mktemp("cluster")
         return stack.enter_context(running_cluster(directory, nodes, settings=settings, in_process=True))
 
-    def emptied(nodes: int = 1, version: int = PROTOCOL_VERSION) -> Cluster:
-        cluster = start(nodes, version)
+    def emptied(nodes: int = 1) -> Cluster:
+        cluster = start(nodes)
         if any(node.runtime.machine.key_count for node in cluster):
             with connect(cluster.endpoints, timeout=60, exactly_once=False) as kv:
                 kv.delete_all()
@@ -54,8 +53,8 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[...,
 
 @pytest.fixture
 def node(request: pytest.FixtureRequest, clusters: Callable[..., Cluster]) -> Iterator[Relay]:
-    """Provide a relay to a single node. An indirect parameter selects an older protocol version."""
-    cluster = clusters(version=getattr(request, "param", PROTOCOL_VERSION))
+    """Provide a relay to a single node."""
+    cluster = clusters()
     relay = Relay(cluster, *cluster, {})
     with nullcontext() if inspect.iscoroutinefunction(request.function) else threaded(relay):
         yield relay

@@ -25,8 +25,6 @@ from tests.client.relay import (
     refuse,
 )
 
-before_transactions = pytest.mark.parametrize("node", [2], indirect=True)
-
 
 async def test_many_values_are_stored_and_read_in_one_call_each(node: Relay, kv: AsyncClient) -> None:
     await kv.put("b", "old")
@@ -159,7 +157,6 @@ async def test_one_value_that_is_too_large_keeps_no_other_from_being_written(kv:
     assert (some.value.done, some.value.not_done.keys()) == (2, {b"large"})
 
 
-@before_transactions
 async def test_bulk_reads_fail_on_one_error_and_survive_a_lost_connection(node: Relay) -> None:
     async with AsyncClient(node.address, max_in_flight=7) as kv:
         await kv.put_many({f"k{n}": str(n) for n in range(20)})
@@ -169,43 +166,19 @@ async def test_bulk_reads_fail_on_one_error_and_survive_a_lost_connection(node: 
             request.link.cut()
 
         node.on[Opcode.GET] = at_first(cut)
-        assert [item.text for item in await kv.get_many(f"k{n}" for n in range(20))] == [str(n) for n in range(20)]
+        items = await kv.get_many((f"k{n}" for n in range(20)), consistency="lease")
+        assert [item.text for item in items] == [str(n) for n in range(20)]
         node.on[Opcode.GET] = refuse(Status.INVALID_REQUEST, b"no")
         with pytest.raises(fastkv.RequestError):
-            await kv.get_many(["a", "b"])
+            await kv.get_many(["a", "b"], consistency="lease")
 
 
-@before_transactions
-async def test_a_prefix_is_deleted_and_counted(kv: AsyncClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 10)
+async def test_a_prefix_is_deleted_and_counted(kv: AsyncClient) -> None:
     await kv.put_many({f"tmp:{n:02}": "v" for n in range(35)} | {"tmp": "v", "tmq": "v"})
     assert await kv.delete_prefix("tmp:") == 35
     assert await kv.delete_prefix("tmp:") == 0
     assert [item.key async for item in kv.scan()] == [b"tmp", b"tmq"]
     assert await kv.delete_all() == 2
-
-
-@before_transactions
-async def test_a_key_created_during_a_prefix_delete_survives(node: Relay, kv: AsyncClient, monkeypatch) -> None:
-    monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 2)
-    await kv.put_many({f"k{n}": "v" for n in range(6)})
-    node.on[Opcode.DELETE] = at_first(lambda request: (node.real.put("k7", "new"), request.serve()))
-    assert await kv.delete_prefix("k") == 6
-    assert node.stored().keys() == {b"k7"}
-
-
-@pytest.mark.usefixtures("backed_off")       # the first pause would pass the deadline
-@before_transactions
-async def test_a_partial_prefix_delete_is_reported(
-    node: Relay, kv: AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 2)
-    await kv.put_many({f"k{n}": "v" for n in range(4)})
-    node.on[Opcode.SCAN] = at_first(Request.serve, refuse(Status.CORRUPT_STATE))
-    with pytest.raises(fastkv.PartlyDone) as some:
-        await kv.delete_prefix("k", timeout=60)
-    assert some.value.done == 2
-    assert node.stored().keys() == {b"k2", b"k3"}
 
 
 async def test_concurrent_increments_are_all_counted(kv: AsyncClient) -> None:

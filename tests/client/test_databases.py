@@ -72,16 +72,6 @@ class TestAgainstANode:
         asyncio.run(run())
 
 
-@pytest.mark.e2e
-def test_a_node_below_protocol_7_is_rejected_and_database_0_is_untouched() -> None:
-    with TemporaryCluster(settings={"cluster": {"protocol_version": 6}}) as old, old.connect() as zero:
-        with old.connect(db=1) as kv, pytest.raises(fastkv.Unsupported, match="requires protocol version 7"):
-            kv.put("a", "1")
-        assert list(zero.scan()) == []
-        with pytest.raises(fastkv.Unsupported):
-            list(zero.scan(db=1))
-
-
 @pytest.mark.parametrize(("db", "error"), [(-1, ValueError), (255, ValueError), ("1", TypeError), (True, TypeError)])
 def test_an_impossible_database_is_rejected(db: int, error: type[Exception]) -> None:
     with pytest.raises(error, match="db must be"):

@@ -13,6 +13,7 @@ from fastkv.chaos.local.ports import free_ports
 from fastkv.client import AsyncClient
 from fastkv.client.backoff import Backoff
 from fastkv.net.happy_eyeballs import STAGGER_S
+from fastkv.wire.client import HelloReply, encode_hello_reply
 from tests.client.clock import Clock, until
 from tests.client.relay import (
     Relay,
@@ -251,6 +252,15 @@ async def test_a_refused_hello_is_raised_immediately(
     with pytest.raises(error, match="go away"):
         async with AsyncClient(node.address):
             pass
+
+
+async def test_a_node_before_release_0_6_gets_no_request(node: Relay) -> None:
+    old = HelloReply(1, 4 << 20, 1 << 20, "node-1", "test", "", "", newest=10)
+    node.on[Opcode.HELLO] = lambda request: request.reply(body=encode_hello_reply(old))
+    with pytest.raises(fastkv.Unsupported, match="too old: it uses protocol version 10"):
+        async with AsyncClient(node.address) as kv:
+            await kv.put("k", "v")
+    assert not node.received(Opcode.PUT)
 
 
 async def test_one_node_that_refuses_us_does_not_hide_one_that_does_not(first: Relay, second: Relay) -> None:

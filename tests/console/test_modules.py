@@ -62,13 +62,13 @@ def test_percentiles_of_buckets(modules: Page) -> None:
 
 def view(at: int, *members: tuple[str, int, list[int] | None]) -> dict[str, Any]:
     """An overview, of members with an id, when they counted, and reads by bucket; there are twice as many writes."""
+
+    def load(reads: list[int]) -> dict[str, Any]:
+        counts = {"read_count": sum(reads), "write_count": 2 * sum(reads), "failed": 0}
+        return {"reads": reads, "writes": [2 * count for count in reads], **counts}
+
     described = [
-        {
-            "id": node_id,
-            "counted_at_ms": counted,
-            "load": reads and {"reads": reads, "writes": [2 * count for count in reads], "failed": 0},
-        }
-        for node_id, counted, reads in members
+        {"id": node_id, "counted_at_ms": counted, "load": reads and load(reads)} for node_id, counted, reads in members
     ]
     return {"now_ms": at, "bounds_ms": [1, 10], "members": described}
 

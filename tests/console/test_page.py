@@ -230,9 +230,9 @@ def test_a_node_that_is_lost_is_found_again(cluster: Cluster, page: Page) -> Non
 
 
 @pytest.mark.long
-def test_the_page_works_with_a_trailing_slash_and_an_address_of_release_0_4(page: Page, node: Node) -> None:
+def test_the_page_works_with_a_trailing_slash(page: Page, node: Node) -> None:
     assert node.request("PUT", "/kv/slash?db=1", b"v")[0] == 201
-    page.go(f"{console_of(node)}/?db=1", final=f"{console_of(node)}/#keys?db=1")
+    page.go(f"{console_of(node)}/#keys?db=1")
     page.until_text("#live", "Live")
     page.until_text("#list", "slash")
     assert set(page.js("performance.getEntriesByType('resource').map((each) => each.responseStatus)")) <= {0, 200}

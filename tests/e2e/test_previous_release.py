@@ -1,5 +1,6 @@
 """Nodes and clients of the previous release, built from the Git history, together with this release."""
 
+import json
 import os
 from collections.abc import Iterator
 from contextlib import closing
@@ -293,3 +294,39 @@ def test_the_previous_client_works_with_this_release(tmp_path: Path, previous: P
         output = checkouts.run_python(previous, "-c", CLIENT, node.endpoint, str(lease))
     keys = sorted([*features.LONG_KEYS, b"l" * 1000, b"large", b"old"])
     assert output == f"{[(key[-1], len(key)) for key in keys]}\n"
+
+
+@pytest.mark.sample
+@pytest.mark.parametrize("node_is_new", [False, True])
+def test_the_commands_work_with_a_node_of_the_other_release(tmp_path: Path, previous: Path, node_is_new: bool) -> None:
+    serving, commanding = (checkouts.REPOSITORY, previous) if node_is_new else (previous, checkouts.REPOSITORY)
+    entries = [{"key": "h", "type": "hash", "elements": [["f", "v"]]}, {"key": "a", "value": "1", "db": 1}]
+    (source := tmp_path / "source.jsonl").write_text("\n".join(map(json.dumps, entries)))
+    with Cluster(tmp_path, 1) as cluster:
+        (node,) = cluster
+        checkouts.start(node, serving)
+        cluster.wait_until_ready()
+
+        def run(*arguments: object) -> str:
+            return checkouts.run_python(commanding, "-m", "fastkv", *map(str, arguments), "--endpoints", node.endpoint)
+
+        assert "2 new" in run("import", source)
+        assert "2 unchanged" in run("import", source)
+        assert list(map(json.loads, run("export").splitlines())) == entries
+        run("export", "--format", "rdb", "--target", "valkey-9.1", rdb := tmp_path / "dump.rdb")
+        assert b'"target": "valkey-9.1"' in rdb.read_bytes()
+        run("user", "set", "web")
+        assert "web" in run("user", "list")
+        assert "Leader" in run("inspect", "status")
+        assert "leader: node-1" in run("cluster", "status")
+        run("shard", "backup", "--directory", tmp_path)
+        assert list(tmp_path.glob("*.fkvbackup"))
+
+
+def test_the_client_refuses_a_node_that_is_pinned_below_the_previous_version(tmp_path: Path, previous: Path) -> None:
+    with Cluster(tmp_path, 1, settings={"cluster": {"protocol_version": PREVIOUS_VERSION - 1}}) as cluster:
+        (node,) = cluster
+        checkouts.start(node, previous)
+        cluster.leader()
+        with pytest.raises(fastkv.Unsupported, match="finalize first"), fastkv.connect(node.endpoint) as kv:
+            kv.get("k")

@@ -270,7 +270,7 @@ cdef uint16_t status_of(const uint8_t* line) noexcept nogil:
         return Status.KEY_NOT_FOUND
     if not memcmp(line, b"-LOADING", 8):
         return Status.NO_LEADER
-    if not memcmp(line, b"-NOTDONE", 8) or not memcmp(line, b"-TRYAGAIN", 9):      # older nodes send TRYAGAIN
+    if not memcmp(line, b"-NOTDONE", 8):
         return Status.OVERLOADED
     if not memcmp(line, b"-UNCERTAIN", 10):
         return Status.OUTCOME_UNKNOWN

@@ -67,7 +67,7 @@ def _node(endpoint: str, result: dict[str, Any] | FastKVError, known_id: str | N
         "state": own_state(result)[0],
         "term": health["term"],
         **{name: health[name] for name in ("commit_index", "applied_index", "revision", "keys", "log_bytes")},
-        "engine": health.get("engine"),     # older releases do not report it
+        "engine": health["engine"],
         "databases": health.get("databases"),
         "health": "degraded" if is_degraded else health["status"],
         "problems": [*(f"check {name!r} failed" for name in failed), *health["problems"]],

@@ -3,10 +3,10 @@
 import asyncio
 from functools import partial
 
-from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup, send_report
+from fastkv.cli.backup_source import BACKUP_TIMEOUT_S, fetch_backup
 from fastkv.cli.shard.clusters import Clusters
 from fastkv.client.addresses import parse_endpoints
-from fastkv.errors import ChangeRefused, FastKVError, NotDone, StorageError, Unsupported, WrongCluster
+from fastkv.errors import ChangeRefused, FastKVError, NotDone, StorageError, WrongCluster
 from fastkv.model.shard_map import Shard, resolve
 from fastkv.offline.backup_files import store_backup
 from fastkv.offline.backup_sets import SetWriter, StoredSet, find_sets
@@ -21,8 +21,6 @@ def describe_endpoints(clusters: Clusters, endpoints: str, cluster: str, destina
     """
     try:
         found = asyncio.run(clusters.at_endpoints(endpoints))
-    except Unsupported:
-        return []       # a release without shards
     except NotDone:
         if others := _describe_others(clusters, endpoints, destination):
             return others
@@ -122,7 +120,7 @@ class BackupRun:
             return job
         request = {"do": "backup_claim", "run": f"{run} {self._destination.locate('')}", "by": job}
         async with await self.clusters.client(shard) as kv:
-            return str((await send_report(kv, request))["by"])
+            return str((await kv.admin(request))["by"])
 
     def save(self) -> None:
         """Save each shard that can be saved. Without `failures`, raises BadBackup unless the set is complete."""

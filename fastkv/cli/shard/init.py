@@ -83,9 +83,6 @@ async def _prepare(clusters: Clusters, listed: list[Shard], decisions: Decisions
         warnings += await check_login(clusters, found[0].cluster)
     elif joining:       # after a disaster, a majority must be enough
         warnings += await check_joining(clusters, joining, serving, needs_all_nodes=len(new) == len(joining))
-    if planned.displaced and (old := [each.cluster.name for each in found if each.requires_auth is None]):
-        names = ", ".join(each.shard.name for each in planned.displaced)
-        warnings.append(f"shard {old[0]} is too old to stop a replaced shard that restarts: delete the data of {names}")
     return planned, warnings
 
 
@@ -207,8 +204,7 @@ async def _confirm(clusters: Clusters, shards: list[Shard]) -> None:
         users.add(found.users)
         if found.role != ACTIVE or {each.name: each.slots for each in found.shards} != expected:
             return "does not know these slots yet"
-        unreached = expected.keys() - {found.cluster.name, *found.responding}
-        if unreached and found.requires_auth is not None:       # an older release does not say
+        if unreached := expected.keys() - {found.cluster.name, *found.responding}:
             return f"cannot reach shard {min(unreached)!r}"
         return ""
 

@@ -14,7 +14,7 @@ from itertools import chain
 
 from xxhash import xxh3_128_intdigest
 
-from fastkv.codec import MAX_KEY_BYTES, OLD_KEY_BYTES
+from fastkv.codec import MAX_KEY_BYTES
 from fastkv.errors import PreconditionFailed
 from fastkv.import_export.collections.collection_commands import add_commands, stream_commands
 from fastkv.import_export.collections.collection_reader import CollectionReader
@@ -28,7 +28,6 @@ TEMPORARY_TTL_MS = 600_000
 """Renewed by every request, so only the temporary key of a killed import expires."""
 MAX_COMMIT_ATTEMPTS = 100
 MAX_REJECTIONS = 20
-TOO_OLD = "collections require cluster protocol version 8: upgrade all nodes, and import again"
 
 
 class CollectionWriter:
@@ -37,7 +36,6 @@ class CollectionWriter:
     def __init__(self, client: RespClient, *, replace: bool) -> None:
         self._client = client
         self._replace = replace
-        self._too_old = False
 
     async def is_stored(self, entry: Entry) -> bool:
         """Return whether the key has the same elements as the entry."""
@@ -60,21 +58,11 @@ class CollectionWriter:
         await asyncio.wrap_future(self._client.threads.submit(self._put, entry, left_s, revision))
 
     def _put(self, entry: Entry, left_s: Callable[[], float | None], revision: int) -> None:
-        if self._too_old:
-            raise ReplyError(TOO_OLD)
         abandoned: list[bytes] = []
-        try:
-            self._client.run(
-                entry.db, lambda to: self._write(to, entry, left_s, revision, abandoned), writes=True,
-                slot=slot_of(entry.key),
-            )  # fmt: skip
-        except ReplyError as error:
-            if "field of a hash" in str(error) or "HPEXPIREAT" in str(error) or entry.type == "json":
-                raise
-            if "until all nodes of the cluster are upgraded" not in str(error) and "unknown command" not in str(error):
-                raise
-            self._too_old = True
-            raise ReplyError(TOO_OLD) from None
+        self._client.run(
+            entry.db, lambda to: self._write(to, entry, left_s, revision, abandoned), writes=True,
+            slot=slot_of(entry.key),
+        )  # fmt: skip
 
     def _write(
         self, connection: Connection, entry: Entry, left_s: Callable[[], float | None], revision: int,
@@ -104,10 +92,9 @@ class CollectionWriter:
     def _temporary_key(self, key: bytes) -> bytes:
         """Return an unused key that the permissions for a prefix cover. On a shard, it has the same hash slot."""
         slot = slot_of(key) if self._client.shards else None
-        limit_bytes = OLD_KEY_BYTES if len(key) <= OLD_KEY_BYTES else MAX_KEY_BYTES      # the cluster may be older
         while True:
             suffix = b".importing-" + secrets.token_hex(8).encode()
-            temporary = key[: limit_bytes - len(suffix)] + suffix
+            temporary = key[: MAX_KEY_BYTES - len(suffix)] + suffix
             if slot is None or slot_of(temporary) == slot:
                 return temporary
 

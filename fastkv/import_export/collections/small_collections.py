@@ -34,8 +34,8 @@ local function is_stored(name, key, first, last)
         else
             is_same = stored[element] == words[at + width - 1]
         end
-        if is_same and name == 'HSET' then      -- an older release replies with an error, which has no first element
-            is_same = (call('HPTTL', key, 'FIELDS', 1, element)[1] or -1) < 0
+        if is_same and name == 'HSET' then
+            is_same = redis.call('HPTTL', key, 'FIELDS', 1, element)[1] < 0
         end
         if not is_same then return false end
         stored[element] = nil       -- a repeated element must not hide a missing one

@@ -137,7 +137,7 @@ def _incompleteness(cursor: Cursor, kind: int, fields: dict[bytes, bytes]) -> Ba
         name, value = cursor.string(), cursor.string()
         if (name, value) == (b"aof-base", b"1"):
             return append_only.stale_base()
-        if name in KEPT_FIELDS:     # a shard's file is no error, because release 0.5 imported it without an option
+        if name in KEPT_FIELDS:     # the file of a fastkv shard is no error
             fields[name] = value
         if name != b"slot-info":    # Valkey's form of SLOT_INFO
             return None

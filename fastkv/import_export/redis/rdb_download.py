@@ -10,7 +10,6 @@ from fastkv.import_export.redis.resp_client import Connection, Interrupted, Resp
 from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.cursor import Cursor
 from fastkv.rdb.lost_keys import LOST_KEYS_OPTION
-from fastkv.rdb.target import VALKEY
 from fastkv.wire.resp import ReplyError
 
 TAIL_BYTES = 256
@@ -42,9 +41,7 @@ def download_rdb(
         nbytes, tail = 0, b""
         if lost_keys:
             connection.call("REPLCONF", LOST_KEYS_OPTION, 1)
-        if target == str(VALKEY):
-            connection.call("REPLCONF", "capa", "fastkv-valkey")
-        elif target is not None:
+        if target is not None:
             connection.call("REPLCONF", "fastkv-target", target)
         try:
             for chunk in connection.sync():
@@ -63,17 +60,13 @@ def download_rdb(
         tail = client.run(0, download, what="the RDB file")
     except ReplyError as error:
         code, _, text = str(error).partition(" ")
-        if text.startswith("unknown command"):
-            raise Unsupported("the node's release cannot write an RDB file; upgrade it") from None
-        if text.startswith("Unrecognized REPLCONF"):
-            raise Unsupported(f"the node's release cannot write an RDB file for {target}; upgrade it") from None
         raise ERRORS.get(code, Unavailable)(f"the node refused the RDB transfer: {text}") from None
-    return _read_summary(tail, target)
+    return _read_summary(tail)
 
 
-def _read_summary(tail: bytes, target: str | None) -> Summary:
+def _read_summary(tail: bytes) -> Summary:
     cursor = Cursor(BytesIO(tail.rpartition(SUMMARY_FIELD)[2]))
     counts = json.loads(cursor.string())
-    target = counts.get("target", target or "redis-7.0")    # release 0.4 does not report it
+    target = counts["target"]
     warnings = [text.format(count=counts[name], target=target) for name, text in WARNINGS.items() if counts.get(name)]
     return Summary(counts["keys"], warnings)

@@ -115,7 +115,9 @@ def _raise_errors(replies: list[Any]) -> None:
 def _require_cluster(connection: Connection, name: str) -> None:
     """Raise Interrupted if the node belongs to another cluster, which may have taken over a member's address."""
     found = re.search(r"^fastkv_cluster:(.*)\r$", connection.call("INFO", "server").decode(), re.MULTILINE)
-    if found and found[1] != name:      # release 0.5 does not report it
+    if found is None:
+        raise Interrupted("this server is not a fastkv node of release 0.6 or later")
+    if found[1] != name:
         raise Interrupted(f"this node belongs to cluster {found[1]!r}, not {name!r}")
 
 

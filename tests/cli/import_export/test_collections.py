@@ -221,14 +221,6 @@ def test_a_leased_key_is_not_replaced(node: Node, call: Any) -> None:
 
 
 @pytest.mark.long
-def test_an_older_cluster_refuses_only_the_collections(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1, settings={"cluster": {"protocol_version": 7}}) as cluster:
-        result = run(cluster.leader(), "import", "-", stdin=LONG_LIST + '{"key": "k", "value": "v"}\n')
-    assert result.stdout == "1 new, 0 replaced, 0 unchanged, 1 refused\n"
-    assert "collections require cluster protocol version 8" in result.stderr
-
-
-@pytest.mark.long
 def test_a_user_of_one_prefix_transfers_collections_over_tls(tmp_path: Path) -> None:
     certs = tmp_path / "certs"
     CertificateAuthority.create(certs, "tests", days=1).node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)

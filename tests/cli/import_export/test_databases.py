@@ -129,14 +129,6 @@ def test_an_export_without_history_fails_only_if_it_would_be_inconsistent(monkey
         assert (bool(several.exit_code), several.stdout, "with --db" in several.stderr) == (True, "", True)
 
 
-def test_a_cluster_without_databases_exports_and_refuses_other_databases() -> None:
-    lines = '{"key": "a", "value": "0"}\n{"key": "a", "value": "1", "db": 1}\n'
-    with TemporaryCluster(settings={"cluster": {"protocol_version": 6}}) as cluster:
-        assert run(cluster, "import", "-", stdin=lines).stdout == "1 new, 0 replaced, 0 unchanged, 1 refused\n"
-        exported = run(cluster, "export")
-        assert (json.loads(exported.stdout), exported.stderr) == ({"key": "a", "value": "0"}, "")
-
-
 @pytest.mark.long
 def test_an_export_fails_for_databases_beyond_a_lowered_limit(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as cluster:

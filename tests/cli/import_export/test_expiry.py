@@ -11,7 +11,6 @@ from fastkv.client import AsyncClient, Client, Item, connect
 from fastkv.import_export.records import to_base64
 from tests.cli.in_process import run
 from tests.framework.clients import binary_client, cli_environment
-from tests.framework.cluster import Cluster, eventually
 from tests.framework.security import add_user, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
@@ -134,14 +133,6 @@ def test_a_key_that_is_written_between_the_read_and_the_write(
     assert (stored.value, stored.lease) == (value, lease if leased else 0)
     assert result.stdout.startswith(f"3 new, {counts}")
     kv.revoke(lease)
-
-
-def test_a_cluster_without_transactions_accepts_an_import(tmp_path: Path) -> None:
-    with Cluster(tmp_path, 1) as (node,):
-        node.start(environment={"KV_PROTOCOL_VERSION": "1"})
-        eventually(node.listens, within_s=60, what="the node to listen")
-        result = imported(node.endpoint, "".join(f"moved/{number},1\n" for number in range(200)))
-        assert result.stdout == "200 new, 0 replaced, 0 unchanged, 0 refused\n"
 
 
 def test_only_the_default_csv_is_escaped(kv: Client, one_node: str) -> None:

@@ -114,8 +114,8 @@ interface Member {
 interface Load {
   reads: number[];
   writes: number[];
-  read_count?: number;
-  write_count?: number;
+  read_count: number;
+  write_count: number;
   failed: number;
 }
 

@@ -110,13 +110,11 @@ def test_without_a_majority_an_upgrade_is_refused_and_a_pod_may_stop(cluster, me
         ({"status": "unavailable", "failed": ["caught_up"]}, "", "fails the health checks: caught_up"),
         ({"one_way_links": ["node-2"]}, "node-3", "cannot send to node-2"),
         ({"one_way_links": ["node-2"]}, "node-2", ""),
-        ({"checks": {}, "applied_index": 99}, "", "is catching up"),
-        ({"checks": {}, "applied_index": 100}, "", ""),
     ],
 )
 def test_a_reachable_voter_is_judged_by_its_report(members, health, stopping, problem):
-    members.fetch_health = lambda _: {"status": "ok", "checks": {"caught_up": True}, **health}
-    assert members.probe({"id": "node-1", "http": ""}, 100, stopping) == problem
+    members.fetch_health = lambda _: {"status": "ok", **health}
+    assert members.probe({"id": "node-1", "http": ""}, stopping) == problem
 
 
 @pytest.mark.needs("helm")

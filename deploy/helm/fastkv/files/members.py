@@ -19,9 +19,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
-from inspect import signature
 from pathlib import Path
-from statistics import median_low
 from typing import Any
 
 import fastkv
@@ -57,9 +55,8 @@ def peer_host(ordinal: int) -> str:
 
 def admin(endpoints: str | None = None, **request: object) -> Any:
     """Send an administrative request to the cluster, and return the response."""
-    # The reserve reaches a node that is at its connection limit. The image of release 0.4.0 lacks the option.
-    options = {"use_reserve": True} if "use_reserve" in signature(fastkv.AsyncClient).parameters else {}
-    with fastkv.connect(endpoints, from_env=True, timeout=TIMEOUT_S, **options) as kv:
+    # The reserve reaches a node that is at its connection limit.
+    with fastkv.connect(endpoints, from_env=True, timeout=TIMEOUT_S, use_reserve=True) as kv:
         return kv.admin(request)
 
 
@@ -84,16 +81,12 @@ def fetch_health(address: str) -> Any:
         return json.load(connection.getresponse())
 
 
-def probe(member: Any, committed: int, stopping: str) -> str:
+def probe(member: Any, stopping: str) -> str:
     """Return why a voter is not ready, or "" if it is ready. The links of the node `stopping` do not matter."""
     try:
         health = fetch_health(member["http"])
         if health.get("status") != "ok":
             return f"fails the health checks: {', '.join(health.get('failed', ['no report']))}"
-        if "caught_up" not in health["checks"]:     # release 0.4.0 reports "ok" while it catches up
-            time.sleep(POLL_S / 2)
-            if fetch_health(member["http"]).get("applied_index", 0) < committed:
-                return "is catching up"
     except (OSError, ValueError, http.client.HTTPException) as error:
         return f"is unreachable at {member['http']}: {error}"
     peers = [peer for peer in health.get("one_way_links", ()) if stopping not in (member["id"], peer)]
@@ -110,8 +103,7 @@ def list_voters() -> list[Any]:
 def probe_voters(stopping: str = "") -> dict[str, str]:
     """Return the result of `probe` for each voter, or nothing if there is no leader."""
     voters = list_voters()
-    committed = median_low(voter["match"] for voter in voters) if voters else 0
-    return {voter["id"]: probe(voter, committed, stopping) for voter in voters}
+    return {voter["id"]: probe(voter, stopping) for voter in voters}
 
 
 def find_problems(voters: dict[str, str], count: int = MIN_VOTERS) -> list[str]:

@@ -119,14 +119,9 @@ spec:
             {{- include "fastkv.env" . | nindent 12 }}
             - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
             - {name: KV_ADVERTISE_HOST, value: "{{ $host }}"}
-            # An image of release 0.5 knows only the following variables.
             - {name: KV_REDIS_ADVERTISE_ADDRESS, value: "{{ $host }}:{{ .Values.ports.redis | default 9001 }}"}
-            {{- with .Values.ports.redisCluster }}
-            {{- $clusterHost := $.Values.redisClusterHost | default $host }}
-            - {name: KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "{{ $clusterHost }}:{{ . }}"}
-            {{- end }}
-            {{- with .Values.ports.etcd }}
-            - {name: KV_ETCD_ADVERTISE_URL, value: "https://{{ $host }}:{{ . }}"}
+            {{- if and .Values.ports.redisCluster .Values.redisClusterHost }}
+            - {name: KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "{{ .Values.redisClusterHost }}:{{ .Values.ports.redisCluster }}"}
             {{- end }}
           ports:
             {{- range $name, $port := include "fastkv.ports" . | fromYaml }}

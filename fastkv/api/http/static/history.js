@@ -28,8 +28,6 @@ export function quantile(bounds, counts, q) {
   return bounds.at(-1);
 }
 
-/** @param {number[]} counts */
-const sum = (counts) => counts.reduce((total, count) => total + count, 0);
 /**
  * @param {number[]} later
  * @param {number[]} earlier
@@ -40,11 +38,6 @@ const minus = (later, earlier) => later.map((count, at) => count - earlier[at]);
  * @param {number[]} other
  */
 const plus = (one, other) => (one ? one.map((count, at) => count + other[at]) : other);
-// The buckets lack the requests that are not timed. Release 0.4 times all of them, and reports no counts.
-/** @param {Load} load */
-const readCount = (load) => load.read_count ?? sum(load.reads);
-/** @param {Load} load */
-const writeCount = (load) => load.write_count ?? sum(load.writes);
 /** @param {Overview} shard */
 const membersOf = (shard) => shard.members.map((member) => ({ shard, member }));
 
@@ -64,7 +57,7 @@ class Counters {
       this.readings = [];
       return;
     }
-    if (last && (readCount(load) < readCount(last.load) || writeCount(load) < writeCount(last.load))) {
+    if (last && (load.read_count < last.load.read_count || load.write_count < last.load.write_count)) {
       this.readings = [];
     }
     this.readings.push({ at, load });
@@ -84,8 +77,8 @@ class Counters {
       seconds: (last.at - first.at) / 1000,
       reads: minus(last.load.reads, first.load.reads),
       writes: minus(last.load.writes, first.load.writes),
-      readCount: readCount(last.load) - readCount(first.load),
-      writeCount: writeCount(last.load) - writeCount(first.load),
+      readCount: last.load.read_count - first.load.read_count,
+      writeCount: last.load.write_count - first.load.write_count,
       failed: last.load.failed - first.load.failed,
     };
   }

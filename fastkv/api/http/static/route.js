@@ -42,8 +42,6 @@ export function navigate(changes, { replace = false } = {}) {
  * @param {(route: Route) => void} show
  */
 export function onRoute(show) {
-  // Earlier releases linked to a database as `?db=1`.
-  if (location.search) history.replaceState(null, '', `${location.pathname}#keys${location.search}`);
   addEventListener('hashchange', () => show(currentRoute()));
   show(currentRoute());
 }

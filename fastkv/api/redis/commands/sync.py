@@ -25,7 +25,7 @@ from fastkv.api.redis.rdb_file import has_field_ttls, has_unportable_stream, wri
 from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 from fastkv.rdb.lost_keys import INVENTORY_OPTION, LOST_KEYS_OPTION, Divergence
-from fastkv.rdb.target import VALKEY, normalize_target, parse_target
+from fastkv.rdb.target import normalize_target, parse_target
 from fastkv.service.slices import pause
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
 
@@ -36,8 +36,8 @@ MARK_BYTES = 40
 KEEPALIVE_S = 1.0
 POLL_S = 0.002
 TARGET = b"fastkv-target"
-CAPABILITIES = {b"eof": {b"eof": "1"}, b"fastkv-valkey": {TARGET: str(VALKEY)}}
-"""The options that each capability sets. As in Redis, any other is ignored."""
+CAPABILITIES = {b"eof": {b"eof": "1"}, b"fastkv-valkey": {TARGET: "valkey-9.1"}}
+"""The options that each capability sets. As in Redis, any other is ignored. `export` of 0.6 sends the second."""
 NO_FIELD_TTLS = (
     "ERR hashes have fields with a TTL, which {target} cannot load; choose a target from redis-7.4 or valkey-9.0 on, "
     "or remove the TTLs with HPERSIST"
