@@ -1806,7 +1806,7 @@ components:
         is_leader: {type: boolean}
         state: {enum: [Leader, Follower, Candidate, Learner, Unknown]}
         term: {type: integer, minimum: 0}
-        release: {type: [string, "null"], description: Null if the node is unreachable or older than 0.2}
+        release: {type: [string, "null"], description: Null if the node is unreachable}
         protocol_version: {type: [integer, "null"], minimum: 1, description: The newest version that the node supports}
     Nodes:
       type: object
