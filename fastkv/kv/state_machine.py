@@ -76,6 +76,7 @@ class StateMachine:
             slice_work=slice_work,
         )
         self.table.max_prev_bytes = max_prev_bytes
+        self._end_slice: Callable[[], bool] = self.table.end_slice      # saves a lookup by name
         self.disk_reader = DiskReader(store, self.table)
         self.history = ChangeHistory(
             self.table, history_files, limit_bytes=history_bytes, age_ticks=history_age_ticks, buffer_bytes=buffer_bytes
@@ -231,7 +232,7 @@ class StateMachine:
 
     def end_iteration(self) -> bool:
         """Begin a new slice of work, once the watchers have all changes. Return whether the last one was used up."""
-        was_used_up, self.table.work = self.table.needs_pause, 0
+        was_used_up = self._end_slice()
         if was_used_up:
             self.checkpointer.slice_used_up()
             self._trim_history()

@@ -76,6 +76,7 @@ def tick(raft: Raft, state: LeaderState) -> None:
         state.since_heartbeat = 0
         for peer, progress in state.progress.items():
             progress.check_due = peer not in state.deferred.entries     # its batch has only just been sent
+        _raise_low_water(raft, state)
         send_heartbeats(raft, state, raft.peers)
         _release_committed(raft, state)
 
@@ -221,7 +222,6 @@ def send_heartbeats(raft: Raft, state: LeaderState, peers: tuple[str, ...]) -> N
         _acknowledged(raft, state, raft.node_id, newest_round)
     else:
         state.reads.acked_rounds[raft.node_id] = newest_round
-    _raise_low_water(raft, state)
     for peer in peers:
         if peer not in state.deferred.rounds:
             _send_heartbeat(raft, state, peer)
@@ -419,7 +419,10 @@ def request_read_index(raft: Raft, state: LeaderState, node_id: str, context: in
 
 def _acknowledged(raft: Raft, state: LeaderState, node_id: str, round_number: int) -> None:
     """Record a member's acknowledgement of a round, and confirm the round once a majority has acknowledged it."""
-    confirmed = state.reads.acknowledged(node_id, round_number, raft.membership)
+    others = state.voting_peers
+    is_majority = others is not None and len(others) <= 2 and node_id in raft.membership.voters
+    is_sent = round_number <= raft.newest_round
+    confirmed = state.reads.acknowledged(node_id, round_number, raft.membership, is_majority=is_majority and is_sent)
     if confirmed:
         state.leader_lease.round_confirmed(confirmed, state.reads.acked_rounds)
         if state.reads.in_flight:

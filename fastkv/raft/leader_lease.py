@@ -22,6 +22,7 @@ class LeaderLease:
     def __init__(self, max_ns: int) -> None:
         self._max_ns = max_ns
         self._grants_ns: dict[str, int] = {}
+        """The members' latest grants, if they are shorter than `max_ns`."""
         self._sent: deque[tuple[int, int]] = deque()
         self._until_ns = 0
         self.confirmed_ns = -1
@@ -43,15 +44,17 @@ class LeaderLease:
 
     def granted(self, node_id: str, length_ns: int) -> None:
         """Record the grant in a member's reply to its latest round."""
-        if self._max_ns > 0:
+        if length_ns < self._max_ns:
             self._grants_ns[node_id] = length_ns
+        elif self._grants_ns:
+            self._grants_ns.pop(node_id, None)
 
     def round_confirmed(self, round_number: int, acked_rounds: dict[str, int]) -> None:
         """Extend the lease after a majority has acknowledged a round. `acked_rounds` has each member's latest."""
         sent, length_ns = self._sent, self._max_ns
-        for node_id, granted_ns in self._grants_ns.items():
-            if granted_ns < length_ns and acked_rounds[node_id] >= round_number:
-                length_ns = granted_ns
+        if self._grants_ns:
+            grants_ns = [ns for node_id, ns in self._grants_ns.items() if acked_rounds[node_id] >= round_number]
+            length_ns = min(grants_ns, default=length_ns)
         while sent and sent[0][0] <= round_number:
             self.confirmed_ns = sent.popleft()[1]
             self._until_ns = max(self._until_ns, self.confirmed_ns + length_ns)

@@ -510,12 +510,18 @@ class Raft:
 
     def send_once_durable(self, message: Message) -> None:
         """Queue a message to be sent once all state changes so far are durable."""
-        self.next_ready.send_after_persist.append(message)
+        if self.next_ready.send_after_persist:
+            self.next_ready.send_after_persist.append(message)
+        else:       # the empty list is shared
+            self.next_ready.send_after_persist = [message]
 
     def store(self, segment: Segment) -> None:
         """Append a segment to the log, and queue it for persistence."""
         self.log.append(segment)
-        self.next_ready.segments.append(segment)
+        if self.next_ready.segments:
+            self.next_ready.segments.append(segment)
+        else:       # the empty list is shared
+            self.next_ready.segments = [segment]
         if segment.config is not None:
             self.history.append(segment.first_index, Membership.decode(segment.config))
             self.membership_changed()

@@ -77,14 +77,18 @@ class ReadRounds:
             self._waiting.append(ReadRequest(round_number, node_id, context, commit_index))
         self._unsent.clear()
 
-    def acknowledged(self, node_id: str, round_number: int, membership: Membership) -> int:
-        """Record a member's acknowledgement of a round. Return the newly confirmed round, or 0."""
+    def acknowledged(self, node_id: str, round_number: int, membership: Membership, *, is_majority: bool) -> int:
+        """Record a member's acknowledgement of a round. Return the newly confirmed round, or 0.
+
+        `is_majority` means that this member and the leader are a majority, which saves counting.
+        """
         if round_number <= self.acked_rounds.get(node_id, 0):
             return 0
         self.acked_rounds[node_id] = round_number
         if round_number <= self._confirmed:
             return 0
-        confirmed = quorum.reached(membership.voters, self.acked_rounds, membership.outgoing)
+        voters, outgoing = membership.voters, membership.outgoing
+        confirmed = round_number if is_majority else quorum.reached(voters, self.acked_rounds, outgoing)
         if confirmed <= self._confirmed:
             return 0
         self._confirmed = confirmed

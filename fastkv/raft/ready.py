@@ -35,6 +35,7 @@ class ReadState:
 # Shared, and so never mutated.
 _NO_READS: Final[list[ReadState]] = []
 _NO_CONTEXTS: Final[list[int]] = []
+_NO_MESSAGES: Final[list[Message]] = []
 
 
 class Ready:
@@ -57,10 +58,10 @@ class Ready:
     def __init__(self) -> None:
         self.hard_state: HardState | None = None
         """The term, vote and commit index to persist; None if term and vote are unchanged and there are no entries."""
-        self.segments: list[Segment] = []
+        self.segments = NO_SEGMENTS
         """Entries to persist. A segment that overlaps the stored log replaces the log from that index on."""
         self.send_now: list[Message] = []
-        self.send_after_persist: list[Message] = []
+        self.send_after_persist = _NO_MESSAGES
         self.committed = NO_SEGMENTS
         """The next entries to apply, up to the commit index or a size limit."""
         self.reads = _NO_READS

@@ -176,6 +176,12 @@ cdef class Keyspace:
         """Whether `work` has reached `slice_work`, so that further work should wait for the next iteration."""
         return self.work >= self.slice_work
 
+    def end_slice(self):
+        """Reset `work`, and return whether it had reached `slice_work`."""
+        cdef bint was_used_up = self.work >= self.slice_work
+        self.work = 0
+        return was_used_up
+
     cdef int pause(self) except -1:
         cdef KeyBuffer key_buffer
         if self.fiber is not None:

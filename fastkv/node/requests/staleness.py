@@ -75,7 +75,8 @@ class StalenessTracker:
     def publish(self) -> None:
         """Publish the age to the ingress, which serves stale reads itself."""
         if not self.is_published:
-            self._ingress.age_ms = self._published_ms = self._reported_ms()
+            if (age_ms := self._reported_ms()) != self._published_ms:
+                self._ingress.age_ms = self._published_ms = age_ms
             self._ingress.age_measured_ns = self._published_ns = self._raft.now_ns
             self._published_current_ns = self._current_ns
 

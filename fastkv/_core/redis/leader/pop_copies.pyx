@@ -182,7 +182,7 @@ cdef class PopCopies:
             table.blocking = blocking
 
     cdef bint has_deletions(self) except -1:
-        if self.is_loaded:
+        if self.is_loaded and self.range_count != self.workspace.table.deleted_ranges.count:
             search_ranges(self)
         return len(self.deleted) > 0
 
