@@ -7,6 +7,9 @@ changes.
 Changing the voters takes two entries. After the first, decisions need a majority of both the old and the new voters.
 Once it is committed, the leader appends the second, after which only the new voters count. Any leader appends the
 second entry, so a change completes even if the leader that started it fails.
+
+A switch of sites begins once the whole log is committed, and no leader accepts proposals while a voter is in another
+site. So an uncommitted write never reaches a site that the log could continue without (docs/adr/0172).
 """
 
 from typing import TYPE_CHECKING
@@ -79,7 +82,7 @@ class MembershipHistory:
 
 
 def propose(raft: Raft, change: Change, since: int | None = None) -> int:
-    """Append the first entry of a change and return its index. Raise NotLeader or ChangeRefused.
+    """Begin a change, and return the index of its first entry. Raise NotLeader or ChangeRefused.
 
     Members that have been inactive since tick `since` (default: one election timeout ago) count as unreachable.
     """
@@ -89,7 +92,7 @@ def propose(raft: Raft, change: Change, since: int | None = None) -> int:
     if not state.knows_commit(raft.commit_index):
         # Otherwise changes by two leaders could overlap unnoticed (Ongaro's 2015 note on thesis 4.1).
         raise ChangeRefused("the new leader has not committed an entry in its term yet; retry shortly")
-    if raft.history.index > raft.commit_index:
+    if raft.history.index > raft.commit_index or state.planned_switch is not None:
         raise ChangeRefused("another membership change is in progress")
     if state.transfer is not None:
         raise ChangeRefused(f"leadership is being transferred to {state.transfer.to}")
@@ -101,6 +104,9 @@ def propose(raft: Raft, change: Change, since: int | None = None) -> int:
         lagging = [voter for voter in planned.voters if not leader.caught_up(state, voter)]
         if len(planned.voters) - len(lagging) < quorum.size(planned.voters):
             raise ChangeRefused(f"site {change.site!r} is lagging: {', '.join(lagging)} have not caught up yet")
+        if raft.commit_index < raft.log.last_index:
+            state.planned_switch = planned
+            return raft.log.last_index + 1
     return append_membership(raft, state, planned)
 
 
@@ -123,11 +129,15 @@ def append_membership(raft: Raft, state: LeaderState, membership: Membership) ->
 
 
 def maybe_finish_change(raft: Raft, state: LeaderState) -> None:
-    """Leave a committed joint configuration, or resign if this leader was removed. Called after each commit."""
+    """Take the next step of a change, or resign if this leader was removed. Called after each commit."""
     if raft.history.index > raft.commit_index:
         return
     membership = raft.membership
-    if membership.outgoing:
+    if state.planned_switch is not None:
+        if raft.commit_index == raft.log.last_index:
+            planned, state.planned_switch = state.planned_switch, None
+            append_membership(raft, state, planned)
+    elif membership.outgoing:
         append_membership(raft, state, membership.final())
     elif raft.node_id not in membership.voters:
         leader_transfer.resign_after_removal(raft, state)        # "steps down once C_new is committed" (4.2.2)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from fastkv.raft.deferred_followers import DeferredFollowers
 from fastkv.raft.leader_lease import LeaderLease
+from fastkv.raft.membership import Membership
 from fastkv.raft.progress import Progress
 from fastkv.raft.read_index import ReadRounds
 from fastkv.raft.types import REMOTE_TIMEOUTS
@@ -58,6 +59,7 @@ class LeaderState:
         "leader_lease",
         "next_catch_up_index",
         "past_indexes",
+        "planned_switch",
         "progress",
         "prompt_peers",
         "reads",
@@ -92,6 +94,8 @@ class LeaderState:
         self.deferred = DeferredFollowers()
         self.leader_lease = LeaderLease(leader_lease_ns)
         self.transfer: Transfer | None = None
+        self.planned_switch: Membership | None = None
+        """The first entry of a switch of sites, while it waits for the earlier entries to be committed."""
         self.catch_up_index = self.next_catch_up_index = first_index
         """The last log index one to two election timeouts ago, and less than one ago; see `leader.caught_up`."""
         self.past_indexes = deque([first_index], maxlen=REMOTE_TIMEOUTS + 1)

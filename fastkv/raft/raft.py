@@ -145,6 +145,8 @@ class Raft:
         self.next_ready = Ready()
         """The work accumulated since the last `take_ready`."""
         self._unstable = UnstableWrites()
+        self._replaces_entries = False
+        """Whether the next entries to persist may replace some on the disk."""
         self._applying_index = 1 << 63 if restores else applied     # nothing is applied before the snapshot
         self.apply_paused = False
         """Whether committed entries are withheld, because the state machine has no capacity for more."""
@@ -252,8 +254,8 @@ class Raft:
         state = self.leader_state
         if state is None:
             raise NotLeader(self.leader)
-        if state.transfer is not None:
-            raise Transferring(state.transfer.to)
+        if transferee := self.transferee:
+            raise Transferring(transferee)
         if not may_exceed and not state.uncommitted.can_append(batch.nbytes, self.parameters.max_uncommitted_bytes):
             raise Overloaded(f"{state.uncommitted.nbytes} bytes are waiting to be committed")
         return leader.append(self, state, batch), self.term
@@ -341,9 +343,16 @@ class Raft:
 
     @property
     def transferee(self) -> str:
-        """The target of this leader's transfer in progress, or ""."""
+        """The target of this leader's transfer or switch in progress, a member or a site; or "" if it may propose."""
         state = self.leader_state
-        return NO_NODE if state is None or state.transfer is None else state.transfer.to
+        if state is None:
+            return NO_NODE
+        if state.transfer is not None:
+            return state.transfer.to
+        if state.planned_switch is not None:
+            return state.planned_switch.active_site
+        has_remote_voter = self.quorum_ticks > self.parameters.election_ticks
+        return self.membership.active_site if has_remote_voter else NO_NODE
 
     def persisted(self, index: int, term: int) -> None:
         """Report that the entries of a Ready are durable. `index` and `term` identify the last of them.
@@ -432,8 +441,13 @@ class Raft:
         segments = self.next_ready.segments
         if self.term == self._prev_term and self.vote == self._prev_vote and not segments:
             return None     # the commit index alone does not justify a write; it is saved with the next entries
-        # After a crash, the disk may have this hard state with the old entries instead of their replacements.
-        stored = segments[0].first_index - 1 if segments else self.commit_index
+        # After a crash, the disk may have this hard state with the old entries instead of their replacements. If there
+        # are none, a learner includes the new entries: a promotion needs its whole state, without a leader.
+        stored = self.commit_index
+        if segments:
+            if self._replaces_entries or self.role != LEARNER:
+                stored = segments[0].first_index - 1
+            self._replaces_entries = False
         return _new_tuple(HardState, (self.term, self.vote, min(self.commit_index, stored)))
 
     def _take_committed(self) -> list[Segment]:
@@ -547,6 +561,7 @@ class Raft:
         mark("conflicting entries truncated")
         self.log.truncate(from_index)
         self._unstable.truncate(from_index)
+        self._replaces_entries = True
         kept = [s for s in self.next_ready.segments if s.first_index < from_index]
         if kept and kept[-1].last_index >= from_index:
             kept[-1] = kept[-1].slice(kept[-1].first_index, from_index - 1)

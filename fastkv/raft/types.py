@@ -26,7 +26,7 @@ class NotLeader(ProposalRefused):
 
 
 class Transferring(ProposalRefused):
-    """A leadership transfer is in progress. The new leader will accept the proposal shortly."""
+    """A leadership transfer or a switch of sites is in progress. The new leader will accept the proposal shortly."""
 
 
 class Overloaded(ProposalRefused):

@@ -3,10 +3,21 @@
 import pytest
 
 from fastkv.model.sites import MAX_SITES, TERMS_PER_EPOCH, Promotion, next_epoch
-from fastkv.raft import LEADER, LEARNER, AddMember, ChangeRefused, Member, Membership, Message, Promote, SwitchSite
+from fastkv.raft import (
+    LEADER,
+    LEARNER,
+    AddMember,
+    ChangeRefused,
+    Member,
+    Membership,
+    Message,
+    Promote,
+    SwitchSite,
+    Transferring,
+)
 from fastkv.raft.membership import plan
-from fastkv.raft.messages import HEARTBEAT, SNAPSHOT
-from tests.raft.harness import Cluster, batch
+from fastkv.raft.messages import APPEND, HEARTBEAT, SNAPSHOT
+from tests.raft.harness import Cluster, batch, run_of
 
 EAST, WEST = "abc", "xyz"
 NOW_MS = 1_800_000_000_000
@@ -61,6 +72,23 @@ def test_another_site_gets_only_committed_entries_with_a_heartbeat(cluster):
     assert cluster.rafts["x"].log.last_index == 2
 
 
+def test_a_restarted_learner_knows_that_its_whole_log_is_committed(cluster):
+    write(cluster)
+    cluster.start("x")
+    assert cluster.rafts["x"].commit_index == cluster.rafts["x"].log.last_index == 2
+
+
+def test_a_crash_does_not_commit_the_entries_that_a_learner_was_replacing(cluster):
+    learner = cluster.rafts["x"]
+    learner.step(Message(APPEND, "a", "x", 1, index=1, log_term=1, commit=1, segments=[run_of(2, 1)]))
+    cluster.stabilize(without=EAST)
+    learner.step(Message(APPEND, "b", "x", 2, index=1, log_term=1, commit=2, segments=[run_of(2, 2)]))
+    cluster.process_ready("x")
+    cluster.disks["x"].crash(survivors=1)
+    cluster.start("x")
+    assert (cluster.rafts["x"].term, cluster.disks["x"].terms(), cluster.rafts["x"].commit_index) == (2, [1, 1], 1)
+
+
 def test_a_read_in_another_site_does_not_wait_for_a_heartbeat(cluster):
     cluster.rafts["a"].propose(batch("key"))
     cluster.stabilize()
@@ -78,6 +106,43 @@ def test_a_switch_keeps_the_old_voters_as_learners(cluster):
     assert (leader.membership.voters, leader.membership.voters_in("east")) == (tuple(WEST), tuple(EAST))
     assert cluster.rafts["a"].role == LEARNER
     assert Membership.decode(leader.membership.encode()) == leader.membership
+
+
+def test_a_switch_begins_only_once_all_writes_are_committed(cluster):
+    """Otherwise the other site could be promoted with a write that this one has replaced, at the same revision."""
+    leader = cluster.rafts["a"]
+    leader.propose(batch("key"))
+    index = leader.change(SwitchSite("west"))
+    heartbeat(cluster, without="bc")
+    assert [cluster.rafts[name].log.last_index for name in WEST] == [1, 1, 1]
+    with pytest.raises(Transferring):
+        leader.propose(batch("later"))
+    with pytest.raises(ChangeRefused, match="in progress"):
+        leader.change(AddMember(Member("d", site="east")))
+    heartbeat(cluster), heartbeat(cluster)
+    assert cluster.disks["x"].configurations()[0][0] == index
+    assert any(cluster.rafts[name].role == LEADER for name in WEST)
+
+
+@pytest.mark.parametrize("name", "bx")
+def test_no_leader_accepts_writes_while_another_site_votes(cluster, name):
+    cluster.rafts["a"].change(SwitchSite("west"))
+    cluster.process_ready("a")
+    cluster.deliver()
+    with pytest.raises(Transferring):
+        cluster.rafts["a"].propose(batch("key"))
+    raft, seen = cluster.rafts[name], set()
+    raft.campaign(transferred=True)
+    while cluster.wire or raft.has_ready() or any(disk.in_flight for disk in cluster.disks.values()):
+        for each in cluster.names:
+            cluster.process_ready(each), cluster.sync(each)
+        first = cluster.wire[:1]
+        cluster.deliver(lambda message, first=first: message is first[0])
+        if raft.role == LEADER:
+            is_joint = bool(raft.membership.outgoing)
+            seen.add(is_joint)
+            assert bool(raft.transferee) == (is_joint or name in EAST)
+    assert seen == {True, False}
 
 
 def test_a_switch_to_a_lagging_site_is_refused(cluster):

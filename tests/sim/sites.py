@@ -59,8 +59,6 @@ class Epochs:
     def __init__(self, world: World) -> None:
         self._world = world
         self.oracles = {0: world.oracle}
-        self.forked: set[int] = set()
-        """The epochs whose log has entries from before their start that the old epoch never committed."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.oracles[max(self.oracles)], name)
@@ -103,8 +101,7 @@ class Epochs:
             raise Violation(f"prefix: {raft.node_id} is promoted with another entry {applied + 1} than the old log's")
         new = self.oracles[epoch_of(raft.term)] = copy.copy(old)
         new.applied, new.applied_at, new.states = old.applied[:applied], old.applied_at[:applied], {}
-        if _add_own_entries(new, raft) or applied < shared or epoch_of(last_term) in self.forked:
-            self.forked.add(epoch_of(raft.term))
+        _add_own_entries(new, raft)
         new.committed, new._committed_in = raft.commit_index, {last_term: raft.commit_index}
         configurations = [entry.body for _, entry in new.applied if entry.kind == Kind.ENTRY_CONFIG]
         new.membership = Membership.decode(configurations[-1]) if configurations else self._world.initial_members
@@ -115,8 +112,8 @@ class Epochs:
             raise Violation(f"most advanced log: {raft.node_id} is promoted, and most of its site have more")
 
 
-def _add_own_entries(oracle: Oracle, raft: Raft) -> bool:
-    """End the history with the uncommitted entries that a diverged node has applied. Return whether there are any."""
+def _add_own_entries(oracle: Oracle, raft: Raft) -> None:
+    """End the history with the uncommitted entries that the node has applied since it diverged."""
     index, term, own = raft.applied_index, raft.log.term(raft.applied_index), []
     while index > len(oracle.applied) or (index and oracle.applied[index - 1][0] != term):
         entry, term_before = oracle._written[index, term]
@@ -124,7 +121,6 @@ def _add_own_entries(oracle: Oracle, raft: Raft) -> bool:
         index, term = index - 1, term_before
     if own:
         oracle.applied[index:], oracle.applied_at[index:] = own, [oracle._now()] * len(own)
-    return bool(own)
 
 
 class Endpoint:
@@ -287,7 +283,7 @@ class Disaster(World):
             models[epoch] = check_replay(SimpleNamespace(oracle=oracle, workers=workers, watchers=[]))
         last = models[max(models)]
         check_states(self, last)
-        _check_revisions(models, self.oracle.forked)
+        _check_revisions(models)
         _check_lease_ids(done)
         self._check_watchers(models)
         kept = {(each.key, each.revision, each.record.value) for each in last.events if each.record is not None}
@@ -396,12 +392,10 @@ class Contest(Disaster):
             super()._rejoin(machine)
 
 
-def _check_revisions(models: dict[int, State], forked: set[int]) -> None:
+def _check_revisions(models: dict[int, State]) -> None:
     changes: dict[int, list[Any]] = {}
-    for epoch, model in models.items():
+    for model in models.values():
         for revision, events in groupby(model.events, attrgetter("revision")):
-            if epoch in forked and revision < model.epoch_revision:
-                continue        # such entries precede the jump (docs/adr/0172)
             if changes.setdefault(revision, own := list(events)) != own:
                 raise Violation(f"revision {revision} is used again: for {changes[revision]}, and for {own}")
 

@@ -3,6 +3,7 @@
 import pytest
 
 from fastkv._core.codes import Consistency, Opcode, Status
+from fastkv.raft import ChangeRefused
 from fastkv.wire.client import encode_get
 from tests.sim.events import MS
 from tests.sim.lab import Lab
@@ -49,6 +50,29 @@ def test_a_site_that_is_promoted_while_it_catches_up_becomes_ready(nodes):
     lab.wait(lambda: all(each.readiness.check().is_caught_up for each in parts), "readiness")
     assert statuses == [Status.NO_LEADER]
     assert all(index <= each.raft.log.last_index for each in parts for index, _ in each.staleness._marks)
+
+
+@pytest.mark.interpreted
+def test_a_promotion_records_the_revision_of_the_whole_log():
+    lab = lab_with_sites(nodes=2, sites=("a", "b"))
+    old, new = lab.all
+    lab.agree(3)
+    lab.pass_time(10)
+    applier = new.process.node.parts.applier
+    new.process.raft.apply_paused, applier.update_pause = True, lambda: None
+    lab.agree(1, on=1)
+    shared, index = old.process.state.revision, old.process.raft.commit_index
+    lab.wait(lambda: new.disk.durable.last_index >= index, "the replication")
+    lab.crash(old)
+    lab.pass_time(30)
+    with pytest.raises(ChangeRefused, match="has applied only"):
+        new.process.node.sites.promote("b")
+
+    del applier.update_pause
+    lab.pass_time(5)
+    promote(new.process)
+    lab.wait(lambda: new.process.raft.membership.promotions, "the new epoch")
+    assert new.process.raft.membership.promotions[0].revision == shared
 
 
 def test_a_third_promotion_ends_the_conflict_of_two_others():

@@ -84,7 +84,7 @@ def test_a_site_that_is_cut_off_is_superseded_and_its_writes_are_saved(tmp_path)
 def test_the_most_advanced_log_continues_and_a_site_without_own_writes_returns_by_itself(tmp_path):
     with two_sites(tmp_path, secure=True) as sites:
         add_user(sites.cluster, "reader", read=["*"])
-        sites.a[0].put("older", "")      # after a restart, a node knows that the entries before this are committed
+        sites.a[0].put("older", "")
         replicate(*sites.b)
         kill(sites.b[:2])
         sites.a[0].put("newest", "")
@@ -95,7 +95,8 @@ def test_the_most_advanced_log_continues_and_a_site_without_own_writes_returns_b
         start(sites.b[:2])
         denied = run("site", "promote", "b", "--yes", env=cli_environment(sites.b[2], "reader"))
         assert (denied.exit_code != 0, "permission" in denied.stderr) == (True, True), denied.stderr
-        assert sites.promote("b")["clusters"][0]["node"] == "node-6"
+        (promoted,) = sites.promote("b")["clusters"]
+        assert (promoted["node"], promoted["revision"]) == ("node-6", 2)
         assert keys(sites.b[0]) == {"older", "newest"}
         start(sites.a)
         assert sites.rejoin("a").get("keys", 0) == 0

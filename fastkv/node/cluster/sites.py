@@ -167,6 +167,11 @@ class Sites:
         self._require_site(site)
         if obstacle := self._find_obstacle():
             raise ChangeRefused(obstacle)
+        raft = self._raft
+        if raft.applied_index < raft.commit_index:      # the promotion records the revision that both sites share
+            raise ChangeRefused(
+                f"{raft.node_id} has applied only {raft.applied_index:,} of {raft.commit_index:,} entries; retry"
+            )
         self._campaign()
 
     def renew(self, site: str, term: object) -> None:
