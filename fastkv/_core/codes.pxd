@@ -134,7 +134,7 @@ cpdef enum CommandFlag:
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
-    STRICT = 0x08          # INCR: parse integers by Redis's rules. LEASE: see STRICT_APPLY_MIN_VERSION
+    STRICT = 0x08          # INCR: parse integers by Redis's rules. LEASE: a node sets it, to renew no overdue lease
     REPLACE_TYPE = 0x08    # PUT, which has no STRICT: the key may have another type, and becomes a string
     KEEP_VALUE = 0x40      # PUT and GET_AND_SET: the key must exist, and keeps its value
     KEEP_LEASE = 0x80      # PUT and GET_AND_SET: the key must exist, and keeps its lease or deadline
@@ -188,8 +188,8 @@ cpdef enum:
     RECORD_HEADER_BYTES = 32
     RESULT_BYTES = 16
     MAX_KEY_BYTES = 65_000          # with its database, or in a cursor, its length must fit a u16 (docs/adr/0119)
-    OLD_KEY_BYTES = 4096            # the limit before LARGE_KEY_MIN_VERSION
-    MAX_SHORT_KEY_BYTES = 511       # LMDB's limit, and fastkv's before LONG_KEY_MIN_VERSION
+    OLD_KEY_BYTES = 4096            # the limit before protocol version 11
+    MAX_SHORT_KEY_BYTES = 511       # LMDB's limit
     DEFAULT_DATABASES = 16
     PRIVATE_DB = 255                # the server's own key space; clients' databases have lower numbers
     SESSION_ENTRY_BYTES = 8
@@ -198,15 +198,10 @@ cpdef enum:
     TXN_ETCD_RULES = 1              # a flag in the header of the outermost transaction
     TXN_WIDE = 2                    # a flag in any header: the high halves of its counts follow
 
-    # The fixed limits before LARGE_TXN_MIN_VERSION (log/txn_codec.pxd).
-    MAX_WIDE_STEPS = 2_000_000      # per transaction, including comparisons and nested steps
-    MAX_NESTED_TXNS = 25_000
-    MAX_OVERLAP_CHECKS = 1 << 22    # per transaction; each deleted range is compared with every other write
-    MAX_DEPTH = 4                   # nesting depth of transactions
+    MAX_WIDE_STEPS = 2_000_000      # the lowest limit on a transaction, including comparisons and nested steps
 
-    # The fixed limits before LIMITS_MIN_VERSION.
+    # The fixed limits of the entries that were logged before the membership had limits (protocol version 9).
     MAX_STEPS = 25_000
-    MAX_WRITES_WITH_RANGES = 1024   # per transaction that deletes a range
     OLD_VALUE_BYTES = 16 << 20
     OLD_ENTRY_BYTES = 32 << 20
     MAX_KEYS_READ_PER_TXN = 100_000     # with TXN_ETCD_RULES: keys in the ranges of all scans and comparisons
@@ -215,44 +210,14 @@ cpdef enum:
     MAX_KEYS_PER_ENTRY = 25_000     # keys per lease, deleted by one entry, or read by one comparison
     MAX_BYTES_PER_ENTRY = 64 << 20  # record bytes that one entry deletes by range; the history keeps them
 
-    SMALLER_VALUE_BYTES = 256 << 20     # the highest `limits.value_bytes` before LARGE_VALUE_MIN_VERSION
     OLD_LEASES = 1_000_000          # the limit before MANY_LEASES_MIN_VERSION, and its minimum since
     OPEN_SESSION = 1                # first byte of a SESSION request and of its entry
     MAX_SESSIONS = 65536
     SESSION_WINDOW = 1024           # number of recent results saved per session
 
-    # The protocol version that introduced each feature (docs/upgrades.md). `version.py` has the supported range.
-    HELLO_RANGE_MIN_VERSION = 2           # HELLO carries a range of versions
-    HELLO_RESTORED_MIN_VERSION = 2        # a peer's HELLO identifies the restore that created the node
-    RESULT_VALUE_MIN_VERSION = 3          # INCR, APPEND_VALUE, GET_AND_SET and GET_AND_DELETE
-    DELETE_RANGE_MIN_VERSION = 3
-    TXN_MIN_VERSION = 3
-    LEASE_MIN_VERSION = 3                 # leases and TTLs
-    RANDOM_SESSION_ID_MIN_VERSION = 3     # a session's ID is random instead of its entry's index
-    AUTH_MIN_VERSION = 3                  # ENTRY_RULES; an older node would stop at such an entry
-    PUBLISH_MIN_VERSION = 3               # published messages are forwarded to the other nodes
-    STRICT_INCR_MIN_VERSION = 4           # CommandFlag.STRICT
-    EXPIRY_LIMIT_MIN_VERSION = 4          # ENTRY_TIME can limit the number of keys that it expires
-    COMPARE_DELETION_MIN_VERSION = 5      # CompareTarget.DELETION_OF
-    LEASE_OWNER_MIN_VERSION = 6           # ENTRY_AS_USER
-    LONG_KEY_MIN_VERSION = 7              # keys and range ends longer than MAX_SHORT_KEY_BYTES
-    DATABASE_MIN_VERSION = 7              # databases other than 0, in requests, commands and permissions
-    TYPED_MIN_VERSION = 7                 # CommandFlag.TYPED
-    LARGE_RESULTS_MIN_VERSION = 7         # CommandFlag.LARGE_RESULTS
-    ETCD_MIN_VERSION = 7                  # COMPACT, ADVANCE_REVISION, GRANT_WITH_ID, TXN_ETCD_RULES and the KEEP flags
-    EFFECTS_MIN_VERSION = 8               # EXECUTE, ENTRY_EFFECTS and Redis collections
-    STRICT_APPLY_MIN_VERSION = 9          # a node sets STRICT on LEASE, so that no overdue lease is renewed
-    PEER_REQUEST_MIN_VERSION = 9          # PEER_REQUEST and PEER_REPLY
-    OUTAGE_MIN_VERSION = 9                # pausable leases, and the outage in ENTRY_TIME
-    LOGINS_MIN_VERSION = 9                # recorded login tokens
-    QUOTAS_MIN_VERSION = 9                # quotas, eviction and RECENT_READS
-    PIPELINING_MIN_VERSION = 9            # ENTRY_EFFECTS that build on entries in flight, and ClientFlag.RESUMES
-    LIMITS_MIN_VERSION = 9                # `RequestLimits`, TXN_WIDE, and the grace period of ENTRY_TIME
-    SHARDS_MIN_VERSION = 10               # SHARD, ENTRY_SHARDS and ENTRY_COPY
-    LARGE_KEY_MIN_VERSION = 11            # keys and range ends longer than OLD_KEY_BYTES
-    LARGE_VALUE_MIN_VERSION = 11          # values longer than SMALLER_VALUE_BYTES
-    SITES_MIN_VERSION = 11                # sites, RELAY, and lease IDs that follow the revision's block
-    JSON_MIN_VERSION = 11                 # TYPE_JSON
+    # The protocol versions at which a rule changes. Those below the range in `version.py` apply to old log entries.
+    DATABASE_MIN_VERSION = 7              # a client announces it to use databases other than 0
+    SITES_MIN_VERSION = 11                # sites, and lease IDs that follow the revision's block
     MANY_LEASES_MIN_VERSION = 11          # the number of leases follows `RequestLimits`
     KEPT_TYPE_MIN_VERSION = 12            # a put changes a key's type only with CommandFlag.REPLACE_TYPE
     KEY_RETENTION_MIN_VERSION = 12        # idempotency keys are kept for a time instead of by their number

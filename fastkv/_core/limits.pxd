@@ -2,9 +2,9 @@
 #
 # The constants and functions here decide the results of logged commands, so a change needs a protocol version.
 
-from libc.stdint cimport INT64_MAX, int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t
 
-from fastkv._core.codes cimport LARGE_VALUE_MIN_VERSION, OLD_LEASES, OLD_VALUE_BYTES, SMALLER_VALUE_BYTES
+from fastkv._core.codes cimport OLD_LEASES
 
 
 cpdef enum Limit:                   # results in the log carry these numbers
@@ -63,15 +63,6 @@ cdef inline int64_t rewritten_bytes(int64_t keys, int64_t store_bytes) noexcept 
 cdef inline int64_t dirty_memory(const Limits* limits, int64_t keys, int64_t store_bytes) noexcept nogil:
     cdef int64_t dirty_bytes = min(rewritten_bytes(keys, store_bytes), <int64_t>MAX_DIRTY_BYTES)
     return max(0, dirty_bytes - max(limits.memory_bytes // 2, <int64_t>MIN_FREE_DIRTY_BYTES))
-
-
-# Return the size of the largest value that the cluster's protocol version allows.
-cdef inline int64_t version_value_bytes(const Limits* limits) noexcept nogil:
-    if not limits.is_agreed:
-        return OLD_VALUE_BYTES
-    if limits.version < LARGE_VALUE_MIN_VERSION:
-        return SMALLER_VALUE_BYTES
-    return INT64_MAX
 
 
 # Return the maximum of a limit. For the limits that are not part of `Limits`, return 0.

@@ -1,8 +1,8 @@
 """The limits on one request, and the message that refuses a request beyond one (docs/limits.md).
 
 A committed entry must have the same result on every node, and fit the smallest of them. The leader therefore records
-the lowest of the members' settings in the membership (`node/cluster/versions.py`). A cluster that has recorded none
-applies the fixed limits of protocol version 8, which are in `codes.pxd`.
+the lowest of the members' settings in the membership (`node/cluster/versions.py`). Entries from before that
+have the fixed limits in `codes.pxd`.
 """
 
 from libc.stdint cimport UINT8_MAX, int64_t

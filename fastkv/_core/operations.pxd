@@ -72,7 +72,6 @@ cdef struct Operation:
     uint8_t kind                    # log entry kind
     uint8_t argument
     uint8_t access                  # KeyAccess flags
-    uint8_t since                   # protocol version that introduced the operation
     Decide decide                   # NULL unless it is a single-key operation; `apply` handles the others
 
 

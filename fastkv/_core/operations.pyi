@@ -24,6 +24,5 @@ class NamedOperation(NamedTuple):
     kind: int
     argument: int
     access: int
-    since: int
 
 OPERATIONS: tuple[NamedOperation, ...]

@@ -11,10 +11,7 @@ called only if the command's precondition holds. It has no side effects: `Keyspa
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
-from fastkv._core.codes cimport (
-    CommandFlag, DELETE_RANGE_MIN_VERSION, ETCD_MIN_VERSION, Kind, LEASE_MIN_VERSION, Opcode, RECORD_HEADER_BYTES,
-    RESULT_VALUE_MIN_VERSION, Status, TXN_MIN_VERSION,
-)
+from fastkv._core.codes cimport CommandFlag, Kind, Opcode, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u32, load_u64, store_u64
 from fastkv._core.decimal cimport read_decimal, read_strict_decimal, write_decimal
 from fastkv._core.record cimport record_type
@@ -30,7 +27,6 @@ class NamedOperation(NamedTuple):
     kind: int
     argument: int
     access: int
-    since: int
 
 
 cdef void put(const Command* command, const Found* found, Change* change) noexcept nogil:
@@ -113,26 +109,18 @@ cdef enum:
     ROWS = 11
 
 cdef Operation[ROWS] TABLE
-TABLE[0] = Operation(b"put", Opcode.PUT, Kind.ENTRY_PUT, VALUE, WRITES, 1, put)
-TABLE[1] = Operation(b"delete", Opcode.DELETE, Kind.ENTRY_DELETE, NOTHING, WRITES, 1, delete)
-TABLE[2] = Operation(
-    b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, RESULT_VALUE_MIN_VERSION, incr)
-TABLE[3] = Operation(
-    b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, SUFFIX, READS | WRITES | KEEPS_LEASE, RESULT_VALUE_MIN_VERSION,
-    append)
-TABLE[4] = Operation(
-    b"get_and_set", Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, VALUE, READS | WRITES, RESULT_VALUE_MIN_VERSION,
-    get_and_set)
+TABLE[0] = Operation(b"put", Opcode.PUT, Kind.ENTRY_PUT, VALUE, WRITES, put)
+TABLE[1] = Operation(b"delete", Opcode.DELETE, Kind.ENTRY_DELETE, NOTHING, WRITES, delete)
+TABLE[2] = Operation(b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, incr)
+TABLE[3] = Operation(b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, SUFFIX, READS | WRITES | KEEPS_LEASE, append)
+TABLE[4] = Operation(b"get_and_set", Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, VALUE, READS | WRITES, get_and_set)
 TABLE[5] = Operation(
-    b"get_and_delete", Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, NOTHING, READS | WRITES,
-    RESULT_VALUE_MIN_VERSION, get_and_delete)
-TABLE[6] = Operation(
-    b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, DELETE_RANGE_MIN_VERSION, NULL)
-TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, TXN_MIN_VERSION, NULL)
-TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, LEASE_MIN_VERSION, NULL)
-TABLE[9] = Operation(b"compact", Opcode.COMPACT, Kind.ENTRY_COMPACT, REVISION, WRITES, ETCD_MIN_VERSION, NULL)
-TABLE[10] = Operation(
-    b"advance_revision", Opcode.ADVANCE_REVISION, Kind.ENTRY_ADVANCE_REVISION, REVISION, WRITES, ETCD_MIN_VERSION, NULL)
+    b"get_and_delete", Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, NOTHING, READS | WRITES, get_and_delete)
+TABLE[6] = Operation(b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, NULL)
+TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, NULL)
+TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, NULL)
+TABLE[9] = Operation(b"compact", Opcode.COMPACT, Kind.ENTRY_COMPACT, REVISION, WRITES, NULL)
+TABLE[10] = Operation(b"advance_revision", Opcode.ADVANCE_REVISION, Kind.ENTRY_ADVANCE_REVISION, REVISION, WRITES, NULL)
 
 # Rows indexed by opcode and by entry kind; NULL for unused numbers.
 cdef Operation* BY_OPCODE[256]
@@ -149,8 +137,7 @@ cdef tuple index_table():
     for i in range(ROWS):
         row = &TABLE[i]
         BY_OPCODE[row.opcode] = BY_KIND[row.kind] = row
-        named.append(
-            NamedOperation(row.name.decode(), row.opcode, row.kind, row.argument, row.access, row.since))
+        named.append(NamedOperation(row.name.decode(), row.opcode, row.kind, row.argument, row.access))
     return tuple(named)
 
 

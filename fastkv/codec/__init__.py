@@ -22,7 +22,6 @@ if TYPE_CHECKING or COMPILED:
     from fastkv._core.codes import (
         DATABASE_MIN_VERSION,
         FRAME_HEADER_BYTES,
-        HELLO_RESTORED_MIN_VERSION,
         MAX_KEY_BYTES,
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
@@ -54,7 +53,6 @@ else:
     from fastkv.codec.codes import (
         DATABASE_MIN_VERSION,
         FRAME_HEADER_BYTES,
-        HELLO_RESTORED_MIN_VERSION,
         MAX_KEY_BYTES,
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
@@ -84,7 +82,7 @@ else:
     from fastkv.codec.items import ItemFactory
 
 __all__ = [
-    "COMPILED", "DATABASE_MIN_VERSION", "FRAME_HEADER_BYTES", "HELLO_RESTORED_MIN_VERSION",
+    "COMPILED", "DATABASE_MIN_VERSION", "FRAME_HEADER_BYTES",
     "MAX_KEYS_PER_ENTRY", "MAX_KEY_BYTES", "MAX_STEPS", "OLD_KEY_BYTES", "OPEN_SESSION", "OPERATIONS",
     "PRIVATE_DB", "RESULT_BYTES", "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "TXN_ETCD_RULES", "TXN_WIDE", "Batch",
     "Cause", "CommandFlag", "CompareTarget", "Consistency", "FrameFlag", "FrameReader", "FrameTooLarge", "ItemFactory",

@@ -20,7 +20,6 @@ class Capabilities:
     """The capabilities of one protocol version. Get them from `capabilities_of`."""
 
     def __init__(self, version: int) -> None:
-        self.version: Final = version
         self.is_known: Final = version >= OLDEST_PROTOCOL_VERSION
         """False until a node has applied a membership, or while its leader raises older data. Writes wait for it."""
 

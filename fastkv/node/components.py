@@ -129,7 +129,6 @@ class Components:
             parameters, raft, self.gossip, self.members, tuple(machine.own_limits), host.wall_ms,
             self.shard.is_splitting,
         )  # fmt: skip
-        self.ingress.newest_version = self.versions.newest
 
     def _create_replication(
         self, parameters: NodeParameters, raft: Raft, machine: StateMachine, store: Store, host: Host
@@ -228,7 +227,7 @@ class Components:
     def _follow_version(self) -> None:
         version = self.versions.cluster
         self.machine.capabilities = capabilities_of(version)
-        self.ingress.protocol_version = version     # Cython compares it with the version that each request needs
+        self.ingress.protocol_version = version
 
     def _removed(self, text: str) -> None:
         self.admin.removed()

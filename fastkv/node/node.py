@@ -157,9 +157,9 @@ class Node(NodeState):
             batch, waiters = taken
             parts.writes.submit(batch, waiters, parts.ticks.request_now)
             parts.batcher.proposed(batch.count, parts.ticks.now)
-        if (early := self.ingress.take_deferred_writes()) is not None:
-            batch, waiters, version = early
-            parts.writes.submit(batch, waiters, parts.ticks.request_now, version)
+        if (taken := self.ingress.take_keep_alives()) is not None:
+            batch, waiters = taken
+            parts.writes.submit(batch, waiters, parts.ticks.request_now)
 
     def _run_raft(self) -> None:
         """Handle Raft's work, and continue the requests that have waited for it."""

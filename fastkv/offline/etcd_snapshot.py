@@ -19,12 +19,7 @@ from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from fastkv._core.codes import (
-    ETCD_MIN_VERSION,
-    LARGE_KEY_MIN_VERSION,
-    LARGE_VALUE_MIN_VERSION,
     MAX_KEY_BYTES,
-    OLD_KEY_BYTES,
-    SMALLER_VALUE_BYTES,
 )
 from fastkv._core.limits import Limit, RequestLimits, maximum_of
 from fastkv.codec.record import Record
@@ -84,14 +79,6 @@ class EtcdSnapshot:
         """Whether etcd's authentication was enabled."""
         bolt = self._bolt
         return any(key == b"authEnabled" and bolt.read(value) == b"\1" for key, value in bolt.items(b"auth"))
-
-    def find_required_version(self) -> int:
-        """Return the oldest protocol version that can hold the keys and values."""
-        if self._index.execute("SELECT 1 FROM keys WHERE length(key) > ?", (OLD_KEY_BYTES,)).fetchone():
-            return LARGE_KEY_MIN_VERSION
-        if self._index.execute("SELECT 1 FROM keys WHERE value_bytes > ?", (SMALLER_VALUE_BYTES,)).fetchone():
-            return LARGE_VALUE_MIN_VERSION
-        return ETCD_MIN_VERSION
 
     def find_obstacles(self, limits: Limits) -> list[str]:
         """Describe everything that exceeds fastkv's limits, and so prevents a restore."""

@@ -12,14 +12,14 @@ from fastkv.errors import RestoreRefused
 from fastkv.kv.auth import AuthDocument
 from fastkv.kv.store import StoreMeta
 from fastkv.node.cluster.members import initial_membership
-from fastkv.node.cluster.versions import check_version_supported
 from fastkv.offline.etcd_snapshot import MAX_TTL_S, EtcdSnapshot
 from fastkv.offline.new_store import fill_store
 from fastkv.storage.backup_format import Progress
+from fastkv.version import OLDEST_PROTOCOL_VERSION
 
 
 class EtcdSource:
-    """The constructor raises RestoreRefused if the snapshot exceeds a limit, and NewerVersion for a pinned node."""
+    """The constructor raises RestoreRefused if the snapshot exceeds a limit."""
 
     cluster = ""
     time_lag_ms = 0
@@ -27,8 +27,7 @@ class EtcdSource:
     def __init__(self, snapshot: EtcdSnapshot, config: NodeConfig) -> None:
         self.snapshot, self._config = snapshot, config
         self.index = self.revision = snapshot.revision      # no entry adds more than one to the revision
-        self._members = replace(initial_membership(config.cluster), version=snapshot.find_required_version())
-        check_version_supported(self._members, config.cluster.protocol_version, f"the data of {snapshot.path}")
+        self._members = replace(initial_membership(config.cluster), version=OLDEST_PROTOCOL_VERSION)
         if obstacles := snapshot.find_obstacles(config.limits):
             raise RestoreRefused("\n  ".join([f"{snapshot.path} exceeds fastkv's limits:", *obstacles]))
 

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from fastkv.codec import HELLO_RESTORED_MIN_VERSION, Consistency, ScanFlag
+from fastkv.codec import Consistency, ScanFlag
 from fastkv.codec.record import RECORD_HEADER
 from fastkv.codec.record import Record as Record
 from fastkv.codec.record import decode_record as decode_record
@@ -72,7 +72,7 @@ class Hello:
     """The first frame of a connection. A client may leave `cluster` empty to accept any cluster.
 
     The dialing side supports the versions from `oldest` to `version`. A node also sends the ID of its data directory
-    (`disk`), its binary protocol `address` and, from version 2, the restore that created it (empty if none did).
+    (`disk`), its binary protocol `address` and the restore that created it (empty if none did).
     From version 12, its first connection has an `introduction`.
     """
 
@@ -196,9 +196,7 @@ def encode_hello_body(
     header = _HELLO.pack(MAGIC, version, role, version - min(FIRST_VERSION, version))
     body = header + _string(own_id.encode()) + _string(cluster.encode()) + _string(credentials)
     if role in PEER_ROLES:
-        body += _DISK.pack(disk) + _string(address.encode())
-        if version >= HELLO_RESTORED_MIN_VERSION:
-            body += _string(restored.encode())
+        body += _DISK.pack(disk) + _string(address.encode()) + _string(restored.encode())
         if version >= INTRODUCTION_MIN_VERSION:
             body += _string(b"" if introduction is None else introduction.encode())
     return body
@@ -207,23 +205,21 @@ def encode_hello_body(
 def decode_hello(body: bytes) -> Hello:
     """Decode a HELLO body. Raises ValueError if it is invalid.
 
-    If the sender supports no known version, only its versions and role are decoded. Fields appended by a later version
-    are ignored.
+    If the sender supports no known version, or is a peer of the first one, only its versions and role are decoded.
+    Fields appended by a later version are ignored.
     """
     if len(body) < _HELLO.size or body[:4] != MAGIC:
         raise ValueError("the magic bytes are missing")
     _, version, role, older = _HELLO.unpack_from(body)
     oldest = version - older
-    if not version or oldest > PROTOCOL_VERSION:
+    if not version or oldest > PROTOCOL_VERSION or (role in PEER_ROLES and version == FIRST_VERSION):
         return Hello(version, role, "", "", b"", oldest=oldest)
     if oldest < 1:
         raise ValueError("reserved bits are set: versions begin with 1")
     reader = _Reader(body, _HELLO.size)
     hello = Hello(version, role, reader.text(), reader.text(), reader.string(), oldest=oldest)
     if role in PEER_ROLES:
-        hello = replace(hello, disk=reader.fields(_DISK)[0], address=reader.text())
-        if version >= HELLO_RESTORED_MIN_VERSION:
-            hello = replace(hello, restored=reader.text())
+        hello = replace(hello, disk=reader.fields(_DISK)[0], address=reader.text(), restored=reader.text())
         if version >= INTRODUCTION_MIN_VERSION and (introduction := reader.string()):
             hello = replace(hello, introduction=Introduction.decode(introduction))
     if version <= PROTOCOL_VERSION:

@@ -5,7 +5,6 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from redis import ResponseError
 
 import fastkv
 from fastkv.chaos.local.polling import eventually
@@ -14,11 +13,9 @@ from fastkv.config import Limits
 from fastkv.config.memory_budget import usable_bytes
 from fastkv.errors import NotDone, RequestError
 from fastkv.offline.check import check
-from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire import http
 from fastkv.wire.watches import WatchRequest, encode_cancel, encode_watch
 from tests.e2e.load import Writers
-from tests.e2e.versions import cluster_versions
 from tests.framework.apis import Binary, every_api
 from tests.framework.clients import binary_client, raw_client, redis_client
 from tests.framework.cluster import Cluster, running_cluster
@@ -76,7 +73,7 @@ def test_the_largest_value_passes_through_a_follower_and_a_restart(tmp_path, nby
 @pytest.mark.e2e
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_value_may_be_as_large_as_in_redis_after_the_upgrade(tmp_path):
+def test_a_value_may_be_as_large_as_in_redis(tmp_path):
     if usable_bytes() < 12 << 30:
         pytest.skip("needs 12 GiB of memory")
     value = os.urandom(MIB) * 512
@@ -85,14 +82,7 @@ def test_a_value_may_be_as_large_as_in_redis_after_the_upgrade(tmp_path):
         "peer_frame_bytes": "1GiB", "request_memory_bytes": "4GiB", "request_timeout_ms": "600s",
     }  # fmt: skip
     with Cluster(tmp_path, 2, settings={"limits": limits, "raft": {"max_uncommitted_bytes": "1GiB"}}) as cluster:
-        pinned, other = cluster
-        pinned.start(environment={"KV_PROTOCOL_VERSION": "10"})
-        other.start()
-        with redis_client(cluster.wait_until_ready()) as redis, pytest.raises(ResponseError, match="upgraded"):
-            redis.setrange("large", 256 * MIB, "!")
-        assert pinned.stop() == 0
-        pinned.start()
-        eventually(lambda: cluster_versions(cluster) == {PROTOCOL_VERSION}, what="the upgrade")
+        cluster.start()
         (follower,) = cluster.followers()
         with redis_client(follower, socket_timeout=600) as redis:
             assert redis.set("large", value)

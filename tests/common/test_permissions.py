@@ -11,7 +11,7 @@ from fastkv.errors import ChangeRefused, PartlyDone, PermissionDenied
 from tests.cli.in_process import run
 from tests.framework.apis import Binary, Etcd, Gateway, Http, Redis
 from tests.framework.clients import binary_client, binary_options, cli_environment
-from tests.framework.security import add_user, running_secure_cluster
+from tests.framework.security import add_user
 
 ROLES = {
     "nothing": {},
@@ -223,14 +223,6 @@ def check_that_a_new_lease_is_protected(cluster, node):
 def test_another_users_lease_cannot_be_used(secure, node):
     check_that_a_new_lease_is_protected(secure, node)
     check_that_a_new_lease_is_protected(secure, secure.leader())
-
-
-@pytest.mark.integration
-def test_another_users_lease_cannot_be_used_at_version_5(tmp_path):
-    with running_secure_cluster(tmp_path, 2, environment={"KV_PROTOCOL_VERSION": "5"}, in_process=True) as cluster:
-        for name in "ab":
-            add_user(cluster, name, read=[f"{name}/*"], write=[f"{name}/*"])
-        check_that_a_new_lease_is_protected(cluster, *cluster.followers())
 
 
 def test_an_empty_lease_belongs_to_its_owner(node):

@@ -1,7 +1,7 @@
 """A table with an ingress, which stands in for a node."""
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import ETCD_MIN_VERSION, Status
+from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.state.apply import Table
@@ -18,10 +18,9 @@ def reraise(error):
 class Node:
     """An ingress whose requests are executed immediately."""
 
-    def __init__(self, version=ETCD_MIN_VERSION):
+    def __init__(self):
         self.table = Table({}.get)
         self.ingress = Ingress(self.table, lambda: None, value_limit_bytes=1 << 20, open_limit_bytes=1 << 24)
-        self.ingress.protocol_version = self.ingress.newest_version = version
         self.kv = KeyValueService(self, None)
         self.index = 1
 

@@ -178,12 +178,6 @@ def test_an_invalid_system_record_is_rejected(key: bytes, record: bytes) -> None
 # -- the ingress -------------------------------------------------------------------------------------------------------
 
 
-def ingress_at(version: int) -> IngressHarness:
-    harness = IngressHarness()
-    harness.ingress.protocol_version = harness.ingress.newest_version = version
-    return harness
-
-
 def requests_for(db: int) -> list[tuple[int, bytes, int]]:
     """Return each way in which a write can name a database, as (opcode, body, database of the frame)."""
     write, compare = do(Opcode.PUT, b"k"), Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"k", 0, db=db)
@@ -198,28 +192,9 @@ def requests_for(db: int) -> list[tuple[int, bytes, int]]:
     ]
 
 
-def test_new_features_need_protocol_version_7() -> None:
-    long_key, write = b"k" * 512, do(Opcode.PUT, b"k")
-    compare = Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"k", 0, long_key)
-    steps = [
-        do(Opcode.PUT, long_key),
-        do(Opcode.DELETE_RANGE, b"k", long_key),
-        within([], [do(Opcode.PUT, long_key)]),
-        within([], [write, get(long_key)]),
-        within([compare], [write]),
-        within([], [write._replace(db=0)]),
-    ]
-    for request in [*requests_for(1), *((step.opcode, step.body, 0) for step in steps)]:
-        old, new = ingress_at(6), ingress_at(7)
-        assert old.ask_now(*request)[0] == Status.UNSUPPORTED
-        assert old.nothing_taken()
-        assert new.ask(*request) == []
-        assert not new.nothing_taken()
-
-
 @pytest.mark.parametrize(("databases", "db"), [(16, 16), (16, PRIVATE_DB), (255, PRIVATE_DB)])
 def test_no_request_reaches_an_unknown_database_or_the_private_one(databases: int, db: int) -> None:
-    harness = ingress_at(7)
+    harness = IngressHarness()
     harness.ingress.databases = databases
     reads = [(Opcode.GET, get_body(b"k", consistency), db) for consistency in Consistency]
     reads += [(Opcode.GET, get_body(b"k"), 256), (Opcode.TXN, within([], [get(b"k")._replace(db=db)]).body, 0)]
@@ -229,7 +204,7 @@ def test_no_request_reaches_an_unknown_database_or_the_private_one(databases: in
 
 
 def test_a_client_cannot_set_the_fields_of_the_log() -> None:
-    harness, write = ingress_at(7), do(Opcode.PUT, b"k")
+    harness, write = IngressHarness(), do(Opcode.PUT, b"k")
     large = with_large_results(transaction([], [write]))[1]
     steps = [typed(b"k"), Step(Opcode.PUT, put_body(b"k", db=1)), Step(Opcode.TXN, large)]
     steps.append(Step(Opcode.TXN, in_db(1, transaction([], [write]))[1]))
@@ -238,18 +213,18 @@ def test_a_client_cannot_set_the_fields_of_the_log() -> None:
     assert harness.nothing_taken()
 
 
-@pytest.mark.parametrize(("version", "db"), [(6, 0), (7, 3)])
-def test_the_node_logs_the_database_and_the_result_limit(version: int, db: int) -> None:
-    harness, entry = ingress_at(version), transaction([], [do(Opcode.PUT, b"k")])
+@pytest.mark.parametrize("db", [0, 3])
+def test_the_node_logs_the_database_and_the_result_limit(db: int) -> None:
+    harness, entry = IngressHarness(), transaction([], [do(Opcode.PUT, b"k")])
     harness.ask(Opcode.TXN, entry[1], db)
     taken = harness.ingress.take_writes()
     assert taken is not None
-    assert taken[0].entries() == [in_db(db, with_large_results(entry) if version == 7 else entry)]
+    assert taken[0].entries() == [in_db(db, with_large_results(entry))]
 
 
 @pytest.mark.parametrize("consistency", list(Consistency))
 def test_a_read_returns_only_the_header_of_a_typed_record(consistency: int) -> None:
-    harness, reference = ingress_at(7), State()
+    harness, reference = IngressHarness(), State()
     entries = [put(b"k", b"other"), in_db(1, (Kind.ENTRY_PUT, typed(b"k").body))]
     assert apply(harness.table, entries) == reference.apply(entries)
     answers = harness.ask(Opcode.GET, get_body(b"k", consistency), 1)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fastkv._core.codes import ETCD_MIN_VERSION, MAX_KEYS_PER_ENTRY, CompareTarget, Opcode, Relation, Status
+from fastkv._core.codes import MAX_KEYS_PER_ENTRY, CompareTarget, Opcode, Relation, Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.state.apply import Table
@@ -75,14 +75,6 @@ def test_advancing_the_revision_is_not_a_frame(node):
         node.ingress.submit_frame(sink, 1, Opcode.ADVANCE_REVISION, bytes(4) + (3).to_bytes(8, "little"))
 
 
-def test_everything_needs_the_protocol_version():
-    node = Node(ETCD_MIN_VERSION - 1)
-    keep = Put(b"a", b"", keep_value=True)
-    for request in (GrantLease(1000, 5), keep, Txn(then=[keep]), etcd_txn(Put(b"a", b""))):
-        assert node.do(request) == Status.UNSUPPORTED
-    assert node.compact(1) == node.call(node.kv.advance_revision, 0) == Status.UNSUPPORTED
-
-
 def test_chosen_lease_ids_do_not_collide(node):
     assert node.do(GrantLease(1000, MAX_LEASE_ID)).number == MAX_LEASE_ID
     assert node.do(GrantLease(1000, MAX_LEASE_ID)) == Status.LEASE_EXISTS
@@ -142,7 +134,6 @@ def test_etcd_allows_deletes_to_overlap_each_other_but_not_a_put(node):
     assert node.do(Txn(then=deletes)) == Status.WRITTEN_TWICE
     for delete in deletes:
         assert node.do(etcd_txn(delete, Put(b"a", b""))) == Status.WRITTEN_TWICE
-    assert node.do(etcd_txn(*[Delete(b"a")] * 3000)) == Status.UNSUPPORTED, "the node has an older protocol version"
     assert [result.number for result in node.do(etcd_txn(*deletes))] == [1, 0, 1, 1]
 
 

@@ -10,7 +10,6 @@ import redis
 
 import fastkv
 from fastkv.errors import TransactionTooLarge
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.client import EtcdClient
 from tests.api.etcd.watch_stream import WatchStream
 from tests.framework.cluster import Cluster
@@ -27,11 +26,10 @@ raft: {election_timeout_ms: 5000}
 
 
 class Limited(Cluster):
-    """Three nodes with limited heaps. Protocol version 8 logs the entries that 0.3.0 did."""
+    """Three nodes with limited heaps."""
 
-    def __init__(self, directory, version):
-        wrap, environment = ("prlimit", f"--data={HEAP_BYTES}"), {"KV_PROTOCOL_VERSION": str(version)}
-        super().__init__(directory, extra=SETTINGS, etcd=True, wrap=wrap, environment=environment)
+    def __init__(self, directory):
+        super().__init__(directory, extra=SETTINGS, etcd=True, wrap=("prlimit", f"--data={HEAP_BYTES}"))
 
     def connect(self):
         return fastkv.connect(self.endpoints, timeout=120)
@@ -58,14 +56,13 @@ class Limited(Cluster):
 
 
 @pytest.fixture
-def limited(tmp_path, request):
-    with Limited(tmp_path, getattr(request, "param", PROTOCOL_VERSION)) as nodes:
+def limited(tmp_path):
+    with Limited(tmp_path) as nodes:
         nodes.cleanup.callback(shutil.rmtree, tmp_path / "data")
         nodes.start()
         yield nodes
 
 
-@pytest.mark.parametrize("limited", [8, PROTOCOL_VERSION], indirect=True)
 def test_comparing_a_range_and_deleting_its_keys(limited):
     limited.fill()
     compare = {"key": b"a/", "range_end": b"a0", "target": "VALUE", "result": "NOT_EQUAL", "value": b"x"}

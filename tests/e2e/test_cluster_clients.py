@@ -3,14 +3,13 @@
 import itertools
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
-from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
 from tests.framework.clients import messages, redis_client, subscribed, wait_until_closed
 from tests.framework.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.framework.security import add_user, change, running_secure_cluster
@@ -259,27 +258,6 @@ def test_a_restarted_node_loses_its_subscribers_and_counts_the_others(cluster: C
         with client(victim) as observer:
             assert len(observer.pubsub_channels("many:*")) == len(many)
         assert [numsub(node, "restart") for node in cluster] == [1] * 3
-
-
-@pytest.mark.long
-def test_nodes_count_each_other_as_they_are_upgraded(tmp_path: Path) -> None:
-    with closing(Cluster(tmp_path)) as cluster, ExitStack() as stack:
-        for node in cluster:
-            node.start(environment={"KV_PROTOCOL_VERSION": str(PEER_REQUEST_MIN_VERSION - 1)})
-        cluster.leader()
-        upgraded: list[Node] = []
-        for node in cluster:
-            node.stop()
-            node.start()
-            cluster.leader()
-            upgraded.append(node)
-            stack.enter_context(subscribed(client(node), "upgrade"))
-            expected = [len(upgraded) if each in upgraded else 0 for each in cluster]
-            eventually(
-                lambda counts=expected: [numsub(each, "upgrade") for each in cluster] == counts,
-                within_s=60, what=f"the counts {expected}",
-            )  # fmt: skip
-        assert not [node.node_id for node in cluster if "closing the link" in node.log_text()]
 
 
 def test_every_node_delivers_committed_messages_once_and_in_order(cluster: Cluster) -> None:

@@ -12,7 +12,6 @@ import redis
 
 from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
-from fastkv.errors import FastKVError
 from fastkv.wire.client import (
     ScanRequest,
     decode_scan_page,
@@ -25,7 +24,7 @@ from fastkv.wire.watches import WatchRequest, decode_leases, encode_watch
 from tests.cli.in_process import run
 from tests.framework.clients import User, binary_client, cli_environment, raw_client, redis_client
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
-from tests.framework.security import add_user, change, running_secure_cluster
+from tests.framework.security import add_user, running_secure_cluster
 
 pytestmark = pytest.mark.e2e
 
@@ -263,15 +262,6 @@ def test_only_authenticated_clients_see_the_key_counts(node: Node) -> None:
     assert node.request("GET", "/cluster/overview")[1]["health"]["databases"]["9"] == 1
     assert "databases" not in node.request("GET", "/health")[1]
     assert "db9 1" in fastkv_command(node, "inspect", "status")
-
-
-def test_a_role_cannot_name_a_database_before_version_7(tmp_path: Path) -> None:
-    with running_secure_cluster(tmp_path, environment={"KV_PROTOCOL_VERSION": "6"}, in_process=True) as cluster:
-        followers = cluster.followers()
-        with pytest.raises(FastKVError, match="do not support permissions on databases"):
-            change(followers, set="role", name="new", read=[{"keys": "*", "db": 0}])
-        change(followers, set="role", name="old", read=[{"keys": "p/*", "db": 0}])
-        assert followers[0].request("GET", "/cluster/access")[1]["roles"].keys() == {"admin", "old"}
 
 
 def test_keys_beyond_a_lowered_limit_are_reported(tmp_path: Path) -> None:

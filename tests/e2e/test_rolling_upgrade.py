@@ -1,11 +1,9 @@
-"""A former release's cluster becomes one of this release, node by node, under writes; and goes back while it can.
+"""The previous release's cluster becomes one of this release, node by node, under writes; and goes back while it can.
 
-Its data is the fixture's. The part of its nodes is played by this release's code, held at that release's version of the
-protocol (`KV_PROTOCOL_VERSION`): it dials, refuses and proposes as that release does. While one of them is there, what
-came later is refused, and harms nothing.
+Its data is the fixture's. The part of its nodes is played by this release's code, pinned to that release's version of
+the protocol. While one of them is there, what came later is refused, and harms nothing.
 """
 
-import asyncio
 import shlex
 import struct
 from collections.abc import Iterator
@@ -15,38 +13,33 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
-from fastkv.client.transaction import Transaction
 from fastkv.errors import Unsupported
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, __version__
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
 from tests.cli.in_process import run
 from tests.e2e.load import Writers
 from tests.e2e.shell import console_commands
-from tests.e2e.versions import SPOKEN, WITHIN_S, cluster_versions, held
+from tests.e2e.versions import WITHIN_S, cluster_versions
+from tests.fixtures.checkouts import PREVIOUS_VERSION
 from tests.fixtures.raw_client import Answer, RawClient
-from tests.fixtures.release import FIRST, PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
+from tests.fixtures.release import PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900), pytest.mark.real_start]
 
 COMMANDS = [shlex.split(line) for line in console_commands("upgrades.md")]
+PINNED = {"KV_PROTOCOL_VERSION": str(PREVIOUS_VERSION)}
 
 
 @pytest.fixture
-def release() -> str:
-    """Whose cluster it is, unless a test names another."""
-    return PREVIOUS
-
-
-@pytest.fixture
-def former(tmp_path: Path, release: str) -> Iterator[Cluster]:
-    """Three nodes of a former release, on its data."""
+def former(tmp_path: Path) -> Iterator[Cluster]:
+    """Three nodes of the previous release, on its data."""
     directory = tmp_path / "upgrade"
     directory.mkdir()
-    unpack("cluster", directory / "data", release)
+    unpack("cluster", directory / "data", PREVIOUS)
     with fixed_ports() as ports, Cluster(directory, 3, extra=SMALL, ports=ports) as cluster:
         for node in cluster:
-            node.start(environment=held(release))
+            node.start(environment=PINNED)
         cluster.leader()
         yield cluster
 
@@ -84,21 +77,15 @@ def node_of(cluster: Path, version: int, older: int) -> bytes:
     return body[:4] + struct.pack("<HBB", version, PEER_ROLE, older) + body[8:]
 
 
-async def ask_for_what_is_new(node: Node) -> list[object]:
-    """Whatever version 3 of the protocol brought, asked of one node at once: what came of each."""
-    steps, ranges = Transaction(), Transaction()
-    steps.put("later/step", "v")
-    ranges.delete_prefix("later/none")
-    async with fastkv.AsyncClient(node.endpoint, follow_leader=False, timeout=WITHIN_S) as kv:
-        ending = (kv.put("later/ttl", "v", ttl=3600), kv.grant(3600))
-        return await asyncio.gather(
-            kv.commit(steps), kv.commit(ranges), *ending, kv.incr("later/sum"), return_exceptions=True
-        )
+def ask_for_what_is_new(node: Node) -> None:
+    """Use a feature of the newest version."""
+    with fastkv.connect(node.endpoint, follow_leader=False, timeout=WITHIN_S) as kv:
+        kv.put("later", "v", replace_type=True)
 
 
-@pytest.mark.parametrize(("release", "order"), [(FIRST, "the leader last"), ("9a73eff", "the leader first")])
-def test_node_by_node_under_writes(former: Cluster, release: str, order: str) -> None:
-    said = content("cluster", release)
+@pytest.mark.parametrize("order", ["the leader last", "the leader first"])
+def test_node_by_node_under_writes(former: Cluster, order: str) -> None:
+    said = content("cluster", PREVIOUS)
     eventually(
         lambda: former.wait_until_equal()["revision"] == said["revision"], within_s=WITHIN_S, what="all that was there"
     )
@@ -106,7 +93,7 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
     nodes = [*former.followers(), former.leader()]
     first, second, third = nodes if order == "the leader last" else nodes[::-1]
     names = [node.node_id for node in (first, second, third)]
-    old, new = SPOKEN[release], PROTOCOL_VERSION
+    old, new = PREVIOUS_VERSION, PROTOCOL_VERSION
     with Writers(former.endpoints, count=4) as writers:
         until_known(former, dict.fromkeys(names, old))
         replace(former, first, writers)
@@ -115,10 +102,10 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
         until_known(former, dict(zip(names, (new, new, old), strict=True)))
         assert cluster_versions(former) == {old}, "one node of the former release holds all back"
         for node in former:
-            errors = [type(error) for error in asyncio.run(ask_for_what_is_new(node)) if isinstance(error, Exception)]
-            assert errors == [Unsupported] * 5
+            with pytest.raises(Unsupported):
+                ask_for_what_is_new(node)
         if order == "the leader last":      # and so the upgraded ones can go back
-            replace(former, second, writers, held(release))
+            replace(former, second, writers, PINNED)
             until_known(former, dict(zip(names, (new, old, old), strict=True)))
             replace(former, second, writers)
         replace(former, third, writers)
@@ -127,9 +114,9 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
     kept = {key: value for key, value in keys_of(first).items() if not bytes.fromhex(key).startswith(b"writer-")}
     assert kept == said["keys"]
     for node in former:
-        assert not [error for error in asyncio.run(ask_for_what_is_new(node)) if isinstance(error, Exception)]
+        ask_for_what_is_new(node)
     former.wait_until_equal()
-    _there_is_no_way_back(former, third, held(release))
+    _there_is_no_way_back(former, third, PINNED)
 
 
 def _there_is_no_way_back(cluster: Cluster, node: Node, former: dict[str, str]) -> None:
@@ -183,7 +170,7 @@ def test_the_page_s_commands(former: Cluster) -> None:
                         within_s=WITHIN_S, what=shlex.join(command),
                     )  # fmt: skip
             if command == ["fastkv", "cluster", "status"] and "node-1" not in released:
-                assert f"cluster protocol version: {SPOKEN[PREVIOUS]}" in said
+                assert f"cluster protocol version: {PREVIOUS_VERSION}" in said
             writers.until(20)
         eventually(lambda: cluster_versions(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the new version")
         said = run("cluster", "status", *endpoints).stdout
@@ -202,10 +189,10 @@ def test_the_next_release_and_this_one(tmp_path: Path) -> None:
             answer = hello(node, body)
             assert (answer.opcode, answer.code) == (Opcode.HELLO, Status.OK)
             assert struct.unpack_from("<HH", answer.body) == (ours, ours)
-        for body in (node_of(tmp_path, later, 0), client[:7] + bytes(7)):
+        for body, oldest in (node_of(tmp_path, later, 0), OLDEST_PROTOCOL_VERSION), (client[:7] + bytes(7), 1):
             answer = hello(node, body)
             assert (answer.opcode, answer.code) == (Opcode.ERROR, Status.UNSUPPORTED_VERSION)
-            known = f"versions {OLDEST_PROTOCOL_VERSION} to {ours}"
+            known = f"versions {oldest} to {ours}"
             assert answer.body.decode() == f"this node supports protocol {known}, not version {later}"
         with RawClient(node.raft_port) as talk:      # and a client of the former version, as all are so far
             assert talk.hello is not None

@@ -29,7 +29,7 @@ def converse(connect, data: bytes) -> int:
 
     async def scenario() -> None:
         near, far = socket.socketpair()
-        server.ingress.protocol_version = server.ingress.newest_version = PROTOCOL_VERSION
+        server.ingress.protocol_version = PROTOCOL_VERSION
         with near:
             near.sendall(data)
             transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: connect(server), far)

@@ -2,7 +2,7 @@
 
 import json
 import shutil
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -10,7 +10,6 @@ from click.testing import CliRunner
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv.cli import cli
-from fastkv.errors import NewerVersion
 from fastkv.model.raft_log_types import HardState
 from fastkv.offline.backup_files import status
 from fastkv.offline.check import check
@@ -95,9 +94,6 @@ def assert_complete(store: Path, cluster: str, origin: Origin) -> None:
 def test_a_restore_has_every_record(origin: Origin, tmp_path: Path, source: str) -> None:
     archive = origin.path / "archive" if source == "early" else None
     plan = RestorePlan(origin.path / source, config_in(tmp_path), archive)
-    pinned = replace(plan.config, cluster=replace(plan.config.cluster, protocol_version=6))
-    with pytest.raises(NewerVersion, match="uses protocol version 7"):
-        restore(replace(plan, config=pinned))
     assert restore(plan)["keys"] == USER_KEYS
     assert not check(plan.config.data_dir).corruptions
     assert_complete(plan.config.data_dir / "store", "new", origin)

@@ -155,14 +155,14 @@ def plan_at_version(directory: Path, version: int) -> RestorePlan:
     return RestorePlan(backup, config_in(directory))
 
 
-@pytest.mark.parametrize(("version", "expected"), [(5, 1), (6, 6)])
-def test_the_protocol_version_is_kept_from_6_on(tmp_path: Path, version: int, expected: int) -> None:
+@pytest.mark.parametrize("version", [5, 11])
+def test_the_protocol_version_is_kept(tmp_path: Path, version: int) -> None:
     plan = plan_at_version(tmp_path, version)
     restore(plan)
-    assert Membership.decode(meta_of(plan).membership).version == expected
+    assert Membership.decode(meta_of(plan).membership).version == version
 
 
-@pytest.mark.parametrize(("version", "pinned"), [(6, 5), (99, 6)])
+@pytest.mark.parametrize(("version", "pinned"), [(12, 11), (99, 12)])
 def test_an_unsupported_protocol_version_is_refused(tmp_path: Path, version: int, pinned: int) -> None:
     plan = plan_at_version(tmp_path, version)
     config = replace(plan.config, cluster=replace(plan.config.cluster, protocol_version=pinned))

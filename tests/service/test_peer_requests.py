@@ -1,4 +1,4 @@
-"""Nodes fetch scripts and pages from each other, with peer requests or with their substitutes."""
+"""Nodes fetch scripts and pages from each other with peer requests."""
 
 import asyncio
 import hashlib
@@ -75,18 +75,12 @@ def record_requests(cluster):
     return received
 
 
-@pytest.mark.parametrize(
-    "version",
-    [pytest.param(8, marks=pytest.mark.long), pytest.param(10, marks=pytest.mark.integration),
-     pytest.param(11, marks=pytest.mark.long)],
-)  # fmt: skip
-def test_only_version_11_sends_the_new_requests(tmp_path, version):
-    with running_cluster(tmp_path, in_process=True, settings={"cluster": {"protocol_version": version}}) as cluster:
-        for node in cluster:
-            features.wait_for_version(node, version)
+@pytest.mark.integration
+def test_each_node_fetches_scripts_and_pages_from_the_others(tmp_path):
+    with running_cluster(tmp_path, in_process=True) as cluster:
         received = record_requests(cluster)
         check_all_pairs(cluster)
-        assert len(received) == (6 if version == 11 else 0)
+        assert len(received) == 6
 
 
 @pytest.mark.long

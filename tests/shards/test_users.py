@@ -92,9 +92,8 @@ def test_a_removed_password_does_not_return_from_a_shard_that_has_missed_the_rem
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("protocol_version", [10, 11])
-def test_a_shard_that_is_restored_from_the_first_one_s_backup_brings_no_old_users(tmp_path, protocol_version):
-    with Deployment(tmp_path, secure=True, settings={"cluster": {"protocol_version": protocol_version}}) as deployment:
+def test_a_shard_that_is_restored_from_the_first_one_s_backup_brings_no_old_users(tmp_path):
+    with Deployment(tmp_path, secure=True) as deployment:
         (a,) = deployment.start(a=1)
         add_user(a, "removed", "admin", password=PASSWORD)
         before, d = deployment.save(a), deployment.split(a, deployment.add("d"))
@@ -154,16 +153,3 @@ def test_a_rotation_reaches_all_shards_and_their_backups(deployment):
     assert (can_log_in(a2, "web", "old"), can_log_in(a2, "web")) == (True, True)
     deployment.run("shard", "init", a2.endpoints, b.endpoints)
     assert [can_log_in(a2, "web", password) for password in ("old", PASSWORD, "third")] == [False, True, True]
-
-
-@pytest.mark.long
-def test_no_shard_gets_users_that_another_cannot_load(deployment):
-    a, b = deployment.add("a"), deployment.add("b", cluster={"protocol_version": 10})
-    for cluster in a, b:
-        cluster.start()
-    deployment.run("shard", "init", a.endpoints, b.endpoints)
-    deployment.wait_until_serving(a, b)
-    with pytest.raises(fastkv.Unsupported, match="all nodes of all shards"):
-        change(a, add="password", name="admin", password="new")
-    change(a, set="user", name="web", password="new")
-    assert can_log_in(b, "web", "new")

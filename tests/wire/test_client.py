@@ -38,8 +38,8 @@ from tests.core.strategies import damaged, u8, u16, u64
 u32 = st.integers(0, 2**32 - 1)
 texts = st.text(max_size=20)
 blobs = st.binary(max_size=40)
-hellos = st.builds(
-    Hello, st.integers(1, PROTOCOL_VERSION), st.sampled_from([CLIENT_ROLE, PEER_ROLE]), texts, texts, blobs
+hellos = st.builds(Hello, st.integers(1, PROTOCOL_VERSION), st.just(CLIENT_ROLE), texts, texts, blobs) | st.builds(
+    Hello, st.integers(11, PROTOCOL_VERSION), st.just(PEER_ROLE), texts, texts, blobs
 )
 replies = st.builds(HelloReply, u16, u32, u32, texts, texts, texts, texts)
 records = st.builds(Record, u64, u64, u64, u64, blobs)
@@ -104,7 +104,7 @@ def test_corrupt_bytes_are_refused_or_decode_differently(form: Any, data: st.Dat
     except ValueError:
         return
     # Whatever is taken says all that the bytes say: nothing follows unread, and nothing is taken twice.
-    if not (isinstance(value, Hello) and value.version not in (1, PROTOCOL_VERSION)):
+    if not isinstance(value, Hello) or value.version == (1 if value.role == CLIENT_ROLE else PROTOCOL_VERSION):
         assert len(encode(value)) == len(body)
 
 
@@ -148,11 +148,6 @@ def test_hello_of_a_later_version_is_read_as_far_as_it_is_known() -> None:
     assert decode_hello(later + b"appended later") == hello
     with pytest.raises(ValueError, match="trailing bytes"):
         decode_hello(known + b"appended later")
-
-
-def test_the_first_version_of_a_node_s_hello_says_nothing_of_restores() -> None:
-    body = encode_hello_body(PEER_ROLE, "node-9", "demo", disk=7, address="h:1", restored="0123456789abcdef", version=1)
-    assert decode_hello(body) == Hello(1, PEER_ROLE, "node-9", "demo", b"", 7, "h:1")
 
 
 @pytest.mark.parametrize(

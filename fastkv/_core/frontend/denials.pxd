@@ -6,7 +6,5 @@ from fastkv._core.operations cimport Command, Operation
 
 # Return the message for a command that `Grants.allow` rejected with `denial`.
 cdef bytes command_denied(caller, const Operation* operation, const Command* command, const Denial* denial)
-# Return the message for a command that `LeaseAccess.allows` rejected.
-cdef bytes lease_denied(caller, const Operation* operation, const Command* command)
-# The same, for the body of the ENTRY_AS_USER that contains the command.
+# Return the message for the body of an ENTRY_AS_USER whose command `LeaseAccess.allows` rejected.
 cdef bytes entry_denied(caller, bytes body)

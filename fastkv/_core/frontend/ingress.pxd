@@ -14,7 +14,6 @@ from fastkv._core.frontend.write_queue cimport WriteQueue
 cdef class WriteBatch:
     cdef BatchBuilder entries
     cdef Waiters waiters
-    cdef uint8_t since                  # for deferred writes: the protocol version that they need
 
     # Close the batch and return its entries. The waiters keep them, to describe a command that is denied when applied.
     cdef object take_entries(self)
@@ -27,7 +26,7 @@ cdef class Ingress:
     cdef readonly object on_wake
     cdef WriteBatch writes
     cdef readonly WriteQueue queue          # the full batches before `writes`
-    cdef WriteBatch deferred                # writes that need a newer protocol version, and separated keep-alives
+    cdef WriteBatch keep_alives             # those that `separates_keep_alives` keeps out of `writes`
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
     cdef bint has_other_work        # the node was woken for something that is in no batch
@@ -35,8 +34,7 @@ cdef class Ingress:
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
     cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch has this size
-    cdef public uint8_t protocol_version    # the version that the cluster uses
-    cdef public uint8_t newest_version      # the highest version it can reach; newer operations are rejected
+    cdef public uint8_t protocol_version    # the version that the cluster uses; 0 while it is unknown
     cdef public uint8_t databases           # clients may use the databases with lower numbers
     cdef public uint32_t session_limit      # maximum open sessions, recorded in each session entry
     cdef public uint16_t refuse_writes      # Status with which every write is rejected; OK to accept writes
@@ -73,7 +71,6 @@ cdef class Ingress:
     cdef int read_unbatched(
         self, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t db, bytes body, uint64_t revision,
     ) except -1
-    cdef WriteBatch batch_for_version(self, uint8_t since)
     cdef int queue_open_batch(self) except -1
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,

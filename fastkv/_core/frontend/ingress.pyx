@@ -16,24 +16,24 @@ from libc.string cimport memcmp, memcpy, memset
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, Consistency, DEFAULT_DATABASES, FrameFlag, Kind, LARGE_RESULTS_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
-    MAX_KEY_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES, SESSION_WITH_ID_BYTES,
-    STRICT_APPLY_MIN_VERSION, ScanFlag, Status,
+    CommandFlag, Consistency, DEFAULT_DATABASES, FrameFlag, KEPT_TYPE_MIN_VERSION, Kind, MAX_KEY_BYTES, OLD_VALUE_BYTES,
+    OPEN_SESSION, Opcode, SESSION_ENTRY_BYTES, SESSION_WITH_ID_BYTES, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.frontend.acl cimport Denial
-from fastkv._core.frontend.denials cimport command_denied, lease_denied
+from fastkv._core.frontend.denials cimport command_denied
 from fastkv._core.frontend.read_batch cimport LARGE_RECORD_BYTES, ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters, refuse_foreign
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.frontend.write_queue cimport WriteQueue
 from fastkv._core.internal_key cimport Key, to_user
-from fastkv._core.limits cimport Limit, refusal, rewritten_bytes, version_value_bytes
-from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
-from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, has_client_key, init_command, node_flags, write_command
+from fastkv._core.limits cimport Limit, refusal, rewritten_bytes
+from fastkv._core.log.command cimport (
+    KEEP_FLAGS, command_bytes, has_client_key, init_command, node_flags, replaces_type, write_command,
+)
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport (
-    Requirements, check_request, complete_command, is_keep_alive, longest_value, required_version, step_limit,
+    Requirements, check_request, complete_command, is_keep_alive, longest_value, step_limit,
 )
 from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, max_argument_bytes, operation_by_opcode
 from fastkv._core.record cimport visible_bytes
@@ -71,22 +71,6 @@ cdef class WriteBatch:
         return other
 
 
-cdef inline bint has_random_session_ids(Ingress ingress) noexcept:
-    return ingress.protocol_version >= RANDOM_SESSION_ID_MIN_VERSION
-
-
-cdef inline bint has_lease_owners(Ingress ingress) noexcept:
-    return ingress.protocol_version >= LEASE_OWNER_MIN_VERSION
-
-
-cdef inline bint has_large_results(Ingress ingress) noexcept:
-    return ingress.protocol_version >= LARGE_RESULTS_MIN_VERSION
-
-
-cdef inline bint has_strict_apply(Ingress ingress) noexcept:
-    return ingress.protocol_version >= STRICT_APPLY_MIN_VERSION
-
-
 cdef class Ingress:
     """Batches requests and calls `on_wake` once per event-loop iteration to wake the node.
 
@@ -102,14 +86,14 @@ cdef class Ingress:
         self.on_wake = on_wake
         self.writes = WriteBatch()
         self.queue = WriteQueue(queue_limit_bytes)
-        self.deferred = WriteBatch()
+        self.keep_alives = WriteBatch()
         self.reads = ReadBatch()
         self.lease_reads = ReadBatch()
         self.awake = False
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
         self.growth_limit_bytes = PY_SSIZE_T_MAX
-        self.protocol_version = self.newest_version = 0xFF      # every feature, unless the node says otherwise
+        self.protocol_version = 0xFF      # every feature, unless the node says otherwise
         self.databases = DEFAULT_DATABASES
         self.session_limit = SESSION_LIMIT
         self.refuse_writes = Status.OK
@@ -155,13 +139,10 @@ cdef class Ingress:
             operation, body, nbytes, db, self.value_limit_bytes, max_steps, &command, &needs)
         cdef WriteBatch batch
         cdef uint8_t* entry
-        cdef User user
         cdef Denial denial
         cdef int64_t disk_bytes
         if status == Status.OK and needs.last_db >= self.databases:
             status = Status.INVALID_DATABASE
-        if status == Status.OK and needs.version > self.newest_version:
-            status = Status.UNSUPPORTED
         if status == Status.VALUE_TOO_LARGE:
             return refuse_value(self, sink, request_id, operation, body, nbytes)
         if status != Status.OK:
@@ -178,22 +159,14 @@ cdef class Ingress:
         if not needs.log:
             return self.read_unbatched(
                 sink, request_id, operation.opcode, db, (<char*>command.value)[:command.value_len], 0)
-        if not self.protocol_version and needs.version > 1 and not confirmed:       # its entry depends on the version
-            return write_when_confirmed(self, sink, request_id, operation.opcode, db, (<char*>body)[:nbytes])
-        if needs.lease and sink.grants is not None and not has_lease_owners(self):
-            # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
-            parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
-            if not confirmed and not may_write_everything(&user):
-                return write_when_confirmed(self, sink, request_id, operation.opcode, db, (<char*>body)[:nbytes])
-            if not self.table.lease_access.allows(&user, operation, &command):
-                text = lease_denied(sink.caller, operation, &command)
-                return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)
+        if not confirmed and awaits_version(self, needs.replaces_type, nbytes):
+            return write_when_confirmed(self, sink, request_id, operation, db, (<char*>body)[:nbytes])
+        if needs.replaces_type and self.protocol_version < KEPT_TYPE_MIN_VERSION:
+            return self.reject(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if needs.space and self.writes.entries.buffer.length >= self.growth_limit_bytes:
             return refuse_growth(self, sink, request_id, operation.opcode)
-        batch = self.batch_for_version(needs.version)
-        if self.separates_keep_alives and is_keep_alive(operation, &command):
-            batch = self.deferred
-        if needs.lease and sink.grants is not None and has_lease_owners(self):
+        batch = self.keep_alives if self.separates_keep_alives and is_keep_alive(operation, &command) else self.writes
+        if needs.lease and sink.grants is not None:
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
         else:
             entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
@@ -201,10 +174,7 @@ cdef class Ingress:
             return 0
         memcpy(entry, body, nbytes)
         entry[3] = command.db
-        if has_strict_apply(self):
-            entry[2] |= node_flags(operation.kind)
-        elif operation.opcode == Opcode.TXN and has_large_results(self):
-            entry[2] |= <uint8_t>CommandFlag.LARGE_RESULTS
+        entry[2] |= node_flags(operation.kind)
         complete_command(operation, &command, entry + nbytes, append_limit_bytes(self))
         batch.entries.needs_time = batch.entries.needs_time or needs.time
         return self.wake_for(batch)
@@ -229,20 +199,17 @@ cdef class Ingress:
         self, Sink sink, uint64_t request_id, const Operation* operation, const Command* command,
     ) except -1:
         cdef Py_ssize_t nbytes = command_bytes(command)
-        cdef uint8_t since = required_version(operation, command)
-        cdef WriteBatch batch
+        cdef WriteBatch batch = self.writes
         cdef WriteBuffer body
         cdef uint8_t* entry
         if command.flags & (<int>CommandFlag.WITH_LEASE | <int>KEEP_FLAGS) or operation.decide == NULL or (
-                sink.grants is not None):
+                sink.grants is not None or awaits_version(self, replaces_type(command), nbytes)):
             body = WriteBuffer()        # needs full validation, so encode it and use the connections' path
             write_command(command, body.extend(nbytes))
             body.data[3] = 0
             return self.write(sink, request_id, operation, command.db, body.data, body.length)
         if command.db >= self.databases:
             return self.reject(sink, request_id, operation.opcode, Status.INVALID_DATABASE)
-        if since > self.newest_version:
-            return self.reject(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if command.value_len > max_argument_bytes(operation, self.value_limit_bytes):
             text = refusal(Limit.VALUE_SIZE, command.value_len, self.value_limit_bytes)
             return self.reject_with(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE, text)
@@ -250,7 +217,6 @@ cdef class Ingress:
             return refuse_entry(self, sink, request_id, operation.opcode, nbytes)
         if operation.argument != Argument.NOTHING and self.writes.entries.buffer.length >= self.growth_limit_bytes:
             return refuse_growth(self, sink, request_id, operation.opcode)
-        batch = self.batch_for_version(since)
         entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
         if entry == NULL:
             return 0
@@ -279,23 +245,18 @@ cdef class Ingress:
 
     cdef int open_session(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1:
         cdef uint8_t[SESSION_WITH_ID_BYTES] entry
-        cdef Py_ssize_t entry_bytes = SESSION_ENTRY_BYTES
         cdef uint8_t* proposed
         memset(entry, 0, SESSION_ENTRY_BYTES)
         entry[0] = OPEN_SESSION
         if nbytes != SESSION_ENTRY_BYTES or memcmp(body, entry, SESSION_ENTRY_BYTES):
             return self.reject(sink, request_id, Opcode.SESSION, Status.INVALID_REQUEST)
-        if not self.protocol_version:
-            return write_when_confirmed(self, sink, request_id, Opcode.SESSION, 0, (<char*>body)[:nbytes])
         # This node's limit goes into the log, so that all nodes apply the entry identically.
         store_u32(entry + 4, self.session_limit)
-        if has_random_session_ids(self):
-            entry_bytes = SESSION_WITH_ID_BYTES
-            store_u64(entry + SESSION_ENTRY_BYTES, self.random_bits(SESSION_NUMBER_BITS) or 1)
-        proposed = self.propose(self.writes, sink, request_id, Opcode.SESSION, Kind.ENTRY_SESSION, entry_bytes)
+        store_u64(entry + SESSION_ENTRY_BYTES, self.random_bits(SESSION_NUMBER_BITS) or 1)
+        proposed = self.propose(self.writes, sink, request_id, Opcode.SESSION, Kind.ENTRY_SESSION, sizeof(entry))
         if proposed == NULL:
             return 0
-        memcpy(proposed, entry, entry_bytes)
+        memcpy(proposed, entry, sizeof(entry))
         return self.wake()
 
     cdef int read_unbatched(
@@ -308,13 +269,6 @@ cdef class Ingress:
         read = UnbatchedRead(self.table, sink, request_id, opcode, body, revision, db)
         self.reads.tasks.append((read.serve, read.fail))
         return self.wake()
-
-    cdef WriteBatch batch_for_version(self, uint8_t since):
-        """Return the open batch for writes that need protocol version `since`."""
-        if since <= self.protocol_version or since == 1:
-            return self.writes
-        self.deferred.since = max(self.deferred.since, since)
-        return self.deferred
 
     cdef int queue_open_batch(self) except -1:
         """Move the open batch's writes to the queue. The batch stays open, because the caller adds to it next."""
@@ -473,17 +427,17 @@ cdef class Ingress:
 
     def refuse_open_writes(self, uint16_t status):
         """Fail the writes that the node has not taken yet."""
-        cdef tuple open_waiters = (self.writes.waiters, self.deferred.waiters)
-        self.writes, self.deferred = WriteBatch(), WriteBatch()
+        cdef tuple open_waiters = (self.writes.waiters, self.keep_alives.waiters)
+        self.writes, self.keep_alives = WriteBatch(), WriteBatch()
         self.queue.refuse(status, open_waiters)
 
-    def take_deferred_writes(self):
-        """Like `take_writes`, for writes that wait for a newer protocol version. Also returns that version."""
-        cdef WriteBatch batch = self.deferred
+    def take_keep_alives(self):
+        """Like `take_writes`, for the separated keep-alives."""
+        cdef WriteBatch batch = self.keep_alives
         if not batch.entries.count:
             return None
-        self.deferred = WriteBatch()
-        return batch.take_entries(), batch.waiters, batch.since
+        self.keep_alives = WriteBatch()
+        return batch.take_entries(), batch.waiters
 
     @property
     def reads_waiting(self):
@@ -518,14 +472,21 @@ cdef class Ingress:
         self.awake = self.has_other_work = False
 
 
+cdef inline bint awaits_version(Ingress ingress, bint replaces, Py_ssize_t nbytes) noexcept:
+    """Return whether a write depends on a version or on limits that this node may not have applied yet."""
+    if replaces and ingress.protocol_version < KEPT_TYPE_MIN_VERSION:
+        return True
+    return nbytes > OLD_VALUE_BYTES and not ingress.protocol_version
+
+
 cdef inline Py_ssize_t entry_limit_bytes(Ingress ingress) noexcept:
-    """Return the size of the largest entry. Until there are agreed limits, `required_version` holds back large ones."""
+    """Return the size of the largest entry. Until there are agreed limits, `awaits_version` holds back large ones."""
     return ingress.table.limits.entry_bytes if ingress.table.limits.is_agreed else PY_SSIZE_T_MAX
 
 
 cdef inline Py_ssize_t append_limit_bytes(Ingress ingress) noexcept:
     """Return the size to which an append may grow a value."""
-    return min(ingress.value_limit_bytes, entry_limit_bytes(ingress), version_value_bytes(&ingress.table.limits))
+    return min(ingress.value_limit_bytes, entry_limit_bytes(ingress))
 
 
 cdef int refuse_entry(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, Py_ssize_t nbytes) except -1:
@@ -562,18 +523,14 @@ cdef uint8_t* propose_as_user(
 
 
 cdef int write_when_confirmed(
-    Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t db, bytes body,
+    Ingress ingress, Sink sink, uint64_t request_id, const Operation* operation, uint8_t db, bytes body,
 ) except -1:
     """Check and propose a command once this node has applied every write that was acknowledged before it."""
     def serve():
-        cdef const uint8_t* data = <const uint8_t*><char*>body
-        if opcode == Opcode.SESSION:
-            ingress.open_session(sink, request_id, data, len(body))
-        else:
-            ingress.write(sink, request_id, operation_by_opcode(opcode), db, data, len(body), True)
+        ingress.write(sink, request_id, operation, db, <const uint8_t*><char*>body, len(body), True)
 
     def fail(status):
-        ingress.reject(sink, request_id, opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)
+        ingress.reject(sink, request_id, operation.opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)
 
     if ingress.refuse_reads != Status.OK:
         fail(ingress.refuse_reads)

@@ -11,7 +11,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from fastkv._core.codes cimport (
-    Kind, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_TXN_RESULT_BYTES, MAX_WIDE_STEPS, Opcode,
+    Kind, MAX_KEY_BYTES, MAX_WIDE_STEPS, Opcode,
     RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
@@ -270,14 +270,11 @@ cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
     return count
 
 
-cdef bytes TOO_MANY_KEYS_MESSAGE = (
-    b"too many keys: until all nodes of the cluster are upgraded, a range or lease is limited to %d keys, and a deleted"
-    b" range to %d MiB; nothing was changed, split it into parts" % (MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY >> 20))
+cdef bytes TOO_MANY_KEYS_MESSAGE = b"too many keys for one request; nothing was changed, split it into parts"
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
     b"transaction too large: the limits are %d levels; %d comparisons and steps, or one for each %d bytes of"
-    b" limits.request_memory_bytes if that is more; 1/%d as many deleted ranges; and, until all nodes of the cluster"
-    b" are upgraded, %d MiB of results; nothing was changed, split it" % (
-        MAX_LEVELS, MAX_WIDE_STEPS, KEY_MEMORY, STEPS_PER_RANGE, MAX_TXN_RESULT_BYTES >> 20))
+    b" limits.request_memory_bytes if that is more; and 1/%d as many deleted ranges; nothing was changed, split it" % (
+        MAX_LEVELS, MAX_WIDE_STEPS, KEY_MEMORY, STEPS_PER_RANGE))
 
 
 # The default message for each error status. Validation errors are included, so that all protocols use the same text.

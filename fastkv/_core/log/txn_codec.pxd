@@ -8,7 +8,6 @@ from fastkv._core.operations cimport Command, Operation
 
 
 cpdef enum:
-    LARGE_TXN_MIN_VERSION = 11      # a transaction beyond the limits that codes.pxd has for them
     MAX_LEVELS = 129                # of nested transactions, as in etcd by default; see docs/adr/0117
     STEPS_PER_RANGE = 16            # checking a deleted range takes as long as checking this many keys
 
@@ -59,8 +58,8 @@ cdef struct Requirements:
     bint log                        # false for a read-only transaction
     bint space                      # it may add data
     bint lease                      # it grants or names a lease
+    bint replaces_type              # it has a put that needs KEPT_TYPE_MIN_VERSION
     uint32_t writes                 # of a transaction, in both branches; otherwise 0
-    uint8_t version                 # the protocol version that introduced its newest feature
     uint8_t last_db                 # the highest database that it names
 
 
@@ -76,8 +75,6 @@ cdef const Operation* read_command_step(const Step* step, Command* out) noexcept
 # Parse an entry, and return its operation; NULL unless it is a client's command.
 cdef const Operation* read_entry(EntryBatch batch, Py_ssize_t index, Command* command) except? NULL
 
-# Return the protocol version that a command needs, not counting the steps of a transaction.
-cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil
 # Return how many comparisons and steps a transaction may have, given `limits.request_memory_bytes`.
 cpdef int64_t step_limit(int64_t memory_bytes) noexcept
 # Check that a parsed command can succeed at all. Returns a Status. Needs the GIL, because it uses module-level scratch

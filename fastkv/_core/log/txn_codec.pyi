@@ -1,6 +1,5 @@
 from fastkv._core.log.entry import EntryBatch
 
-LARGE_TXN_MIN_VERSION: int
 MAX_LEVELS: int
 STEPS_PER_RANGE: int
 

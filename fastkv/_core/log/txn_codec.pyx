@@ -17,12 +17,8 @@ transaction may have TXN_ETCD_RULES, with which deletes may overlap each other.
 from libc.stdint cimport INT64_MAX, UINT32_MAX, int64_t, uint8_t, uint16_t, uint32_t
 
 from fastkv._core.codes cimport (
-    COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ENTRY_HEADER_BYTES,
-    ETCD_MIN_VERSION, KEPT_TYPE_MIN_VERSION, Kind, LARGE_KEY_MIN_VERSION, LARGE_VALUE_MIN_VERSION, LEASE_MIN_VERSION,
-    LIMITS_MIN_VERSION, LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS,
-    MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WIDE_STEPS, MAX_WRITES_WITH_RANGES, OLD_ENTRY_BYTES, OLD_KEY_BYTES,
-    OLD_VALUE_BYTES, Opcode, PRIVATE_DB, Relation, SMALLER_VALUE_BYTES, STRICT_INCR_MIN_VERSION, ScanFlag, Status,
-    TXN_ETCD_RULES, TXN_WIDE,
+    CommandFlag, CompareTarget, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_KEY_BYTES, MAX_WIDE_STEPS, Opcode, PRIVATE_DB,
+    Relation, ScanFlag, Status, TXN_ETCD_RULES, TXN_WIDE,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, store_u32
 from fastkv._core.lease_field cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
@@ -40,15 +36,13 @@ cdef struct CheckState:
     WriteList writes
     int64_t steps
     int64_t max_steps
-    int transactions
     bint etcd_rules
     bint writes_any
     bint adds_data
     bint needs_time
     bint compares_deletions
     bint names_lease
-    bint names_databases
-    uint8_t version
+    bint replaces_type
     uint8_t last_db
     size_t value_limit
 
@@ -149,69 +143,13 @@ cdef int add_write(const Operation* operation, const Command* command, uint8_t d
 
 cdef int check_writes() noexcept:
     """Check the writes of a whole transaction against each other. Returns a Status."""
-    cdef WriteList* writes = &STATE.writes
-    cdef int64_t count = writes.count
-    cdef int64_t pairs
-    cdef int status
-    if STEPS_PER_RANGE * <int64_t>writes.ranges > STATE.max_steps:
+    if STEPS_PER_RANGE * <int64_t>STATE.writes.ranges > STATE.max_steps:
         return Status.TRANSACTION_TOO_LARGE
-    status = find_conflict(writes)
-    if count > MAX_WRITES_WITH_RANGES and (writes.ranges or STATE.etcd_rules and writes.repeated_pairs):
-        require(LIMITS_MIN_VERSION)
-    # An older leader compares each range with every write, and each key with its repetitions in all databases.
-    pairs = writes.ranges * (2 * count - writes.ranges - 1) // 2 + writes.repeated_pairs
-    if STATE.names_databases:
-        pairs += STATE.last_db * (writes.repeated_pairs + count // 2)
-    if pairs > MAX_OVERLAP_CHECKS:
-        require(LARGE_TXN_MIN_VERSION)
-    if writes.has_empty_range and writes.ranges > 1 and not STATE.etcd_rules:       # for it, they may overlap
-        require(LARGE_TXN_MIN_VERSION)
-    return status
+    return find_conflict(&STATE.writes)
 
 
 cdef inline bint names_lease(const Command* command) noexcept nogil:
     return command.lease != 0 and not command.lease & TTL_FLAG
-
-
-cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
-    if replaces_type(command):
-        return KEPT_TYPE_MIN_VERSION
-    if command.key_len > OLD_KEY_BYTES or (
-            operation.argument == Argument.RANGE_END and command.value_len > OLD_KEY_BYTES):
-        return LARGE_KEY_MIN_VERSION
-    if command.value_len > SMALLER_VALUE_BYTES and operation.argument != Argument.STEPS:
-        return LARGE_VALUE_MIN_VERSION
-    if command.value_len > OLD_VALUE_BYTES and (
-            operation.argument != Argument.STEPS or command.value_len > OLD_ENTRY_BYTES):
-        return LIMITS_MIN_VERSION
-    if command.flags & KEEP_FLAGS or (
-            operation.argument == Argument.LEASE_REQUEST and command.value[0] == LeaseOp.GRANT_WITH_ID):
-        return ETCD_MIN_VERSION
-    if command.db:
-        return DATABASE_MIN_VERSION
-    if command.key_len > MAX_SHORT_KEY_BYTES or (
-            operation.argument == Argument.RANGE_END and command.value_len > MAX_SHORT_KEY_BYTES):
-        return LONG_KEY_MIN_VERSION
-    if command.flags & CommandFlag.STRICT and operation.argument == Argument.NUMBER:
-        return STRICT_INCR_MIN_VERSION
-    return LEASE_MIN_VERSION if command.flags & CommandFlag.WITH_LEASE else operation.since
-
-
-cdef inline void require(uint8_t version) noexcept:
-    STATE.version = max(STATE.version, version)
-
-
-cdef inline void require_key_length(Py_ssize_t nbytes) noexcept:
-    if nbytes > MAX_SHORT_KEY_BYTES:
-        require(LARGE_KEY_MIN_VERSION if nbytes > OLD_KEY_BYTES else LONG_KEY_MIN_VERSION)
-
-
-cdef inline void require_db(uint8_t db, const uint8_t* field) noexcept:
-    """Record the database of a comparison or a step, whose encoded `database` is at `field`."""
-    STATE.last_db = max(STATE.last_db, db)
-    if load_u16(field):
-        STATE.names_databases = True
-        require(DATABASE_MIN_VERSION)
 
 
 cdef int check_compare(const Compare* compare) noexcept nogil:
@@ -237,10 +175,7 @@ cdef int check_step(const Step* step, int depth) noexcept:
     cdef Command command
     cdef int status, step_flags = <int>CommandFlag.WITH_LEASE | <int>KEEP_FLAGS
     if step.opcode == Opcode.GET:
-        if read_get_step(step, &key, &key_len) < 0:
-            return Status.INVALID_REQUEST
-        require_key_length(key_len)
-        return Status.OK
+        return Status.OK if read_get_step(step, &key, &key_len) == 0 else Status.INVALID_REQUEST
     if step.opcode == Opcode.SCAN:
         return Status.OK if read_scan_step(step, &scan) == 0 else Status.INVALID_REQUEST
     if operation == NULL or operation.argument > Argument.STEPS:
@@ -259,7 +194,7 @@ cdef int check_step(const Step* step, int depth) noexcept:
         status = check_lease(operation, &command)
     if status != Status.OK:
         return status
-    require(required_version(operation, &command))
+    STATE.replaces_type = STATE.replaces_type or replaces_type(&command)
     STATE.writes_any = True
     STATE.adds_data = STATE.adds_data or operation.argument not in (Argument.NOTHING, Argument.RANGE_END)
     STATE.needs_time = STATE.needs_time or command.lease & TTL_FLAG
@@ -274,34 +209,24 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, uint8_t db, int depth) no
     cdef Compare compare
     cdef uint32_t first_write = STATE.writes.count
     cdef uint32_t middle_write
-    cdef const uint8_t* header
     cdef int _, status
     cursor_init(&cursor, at, nbytes)
     if read_txn_header(&cursor, &txn_header) < 0 or txn_header.flags & TXN_ETCD_RULES and depth:
         return Status.INVALID_REQUEST
     if txn_header.flags & TXN_ETCD_RULES:
         STATE.etcd_rules = True
-        require(ETCD_MIN_VERSION)
     STATE.steps += txn_header.compares + txn_header.then + txn_header.otherwise
     if depth == MAX_LEVELS or STATE.steps > STATE.max_steps:
         return Status.TRANSACTION_TOO_LARGE
-    if depth >= MAX_DEPTH or STATE.steps > MAX_WIDE_STEPS or STATE.transactions > MAX_NESTED_TXNS:
-        require(LARGE_TXN_MIN_VERSION)
-    if STATE.steps > MAX_STEPS or txn_header.flags & TXN_WIDE:
-        require(LIMITS_MIN_VERSION)
-    STATE.transactions += 1
     for _ in range(txn_header.compares):
-        header = cursor.at
         if read_compare(&cursor, db, &compare) < 0:
             return Status.INVALID_REQUEST
         status = check_compare(&compare)
         if status != Status.OK:
             return status
-        require_db(compare.db, header + 14)
-        require_key_length(max(compare.key_len, compare.end_len))
+        STATE.last_db = max(STATE.last_db, compare.db)
         if compare.what == CompareTarget.DELETION_OF:
             STATE.compares_deletions = True
-            require(COMPARE_DELETION_MIN_VERSION)
     status = check_branch(&cursor, txn_header.then, db, depth)
     if status != Status.OK:
         return status
@@ -315,13 +240,11 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, uint8_t db, int depth) no
 
 cdef int check_branch(Cursor* cursor, int count, uint8_t db, int depth) noexcept:
     cdef Step step
-    cdef const uint8_t* header
     cdef int _, status
     for _ in range(count):
-        header = cursor.at
         if read_step(cursor, db, &step) < 0:
             return Status.INVALID_REQUEST
-        require_db(step.db, header + 6)
+        STATE.last_db = max(STATE.last_db, step.db)
         status = check_step(&step, depth)
         if status != Status.OK:
             return status
@@ -369,7 +292,7 @@ cdef int check_command(
 ) noexcept:
     cdef int status
     needs.log, needs.time, needs.writes = True, bool(command.lease & TTL_FLAG) or has_client_key(command), 0
-    needs.version, needs.last_db = required_version(operation, command), command.db
+    needs.replaces_type, needs.last_db = replaces_type(command), command.db
     needs.lease = operation.argument == Argument.LEASE_REQUEST or names_lease(command)
     if operation.argument == Argument.LEASE_REQUEST:
         needs.space = command.value[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID)
@@ -384,17 +307,17 @@ cdef int check_command(
         return check_lease(operation, command)
     if command.flags & CommandFlag.WITH_LEASE:
         return Status.INVALID_REQUEST
-    STATE.steps = STATE.transactions = 0
+    STATE.steps = 0
     STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
-    STATE.etcd_rules = STATE.adds_data = STATE.names_databases = False
+    STATE.etcd_rules = STATE.adds_data = STATE.replaces_type = False
     STATE.max_steps = max_steps
     STATE.value_limit = value_limit
-    STATE.version, STATE.last_db = needs.version, command.db
+    STATE.last_db = command.db
     status = check_steps(command.value, command.value_len, command.db, 0)
     if status == Status.OK:
         status = check_writes()
     needs.time, needs.lease, needs.space = needs.time or STATE.needs_time, STATE.names_lease, STATE.adds_data
-    needs.version, needs.last_db, needs.writes = STATE.version, STATE.last_db, STATE.writes.count
+    needs.replaces_type, needs.last_db, needs.writes = STATE.replaces_type, STATE.last_db, STATE.writes.count
     clear_writes(&STATE.writes)
     needs.log = STATE.writes_any or STATE.compares_deletions        # the first such comparison starts deletion tracking
     return Status.INVALID_DATABASE if status == Status.OK and needs.last_db == PRIVATE_DB else status

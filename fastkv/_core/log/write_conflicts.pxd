@@ -1,6 +1,6 @@
 # Finds two writes of a transaction that can change the same key. See write_conflicts.pyx.
 
-from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t
 
 
 # A key, or the keys in [key, end); an empty `end` is unbounded.
@@ -16,7 +16,6 @@ cdef struct Write:
     # Of this write and the earlier ones of the same single key:
     uint32_t lowest_rank
     uint32_t lowest_strict_rank     # of those without `may_repeat`
-    uint32_t repetitions
 
 
 cdef struct WriteList:
@@ -24,9 +23,6 @@ cdef struct WriteList:
     uint32_t count
     uint32_t capacity
     uint32_t ranges
-    # What `find_conflict` has seen.
-    int64_t repeated_pairs          # pairs of writes of the same single key
-    bint has_empty_range
 
 
 # Append a write, whose keys the caller sets. Returns NULL if there is no memory.

@@ -75,8 +75,6 @@ cdef void clear_writes(WriteList* writes) noexcept nogil:
         writes.capacity = 0
     writes.count = 0
     writes.ranges = 0
-    writes.repeated_pairs = 0
-    writes.has_empty_range = False
 
 
 cdef int find_conflict(WriteList* writes) noexcept nogil:
@@ -112,7 +110,6 @@ cdef int check_keys(WriteList* writes) noexcept nogil:
         if follow_write(&writes.items[i], &writes.items[slot[0] - 1] if slot[0] else NULL):
             status = Status.WRITTEN_TWICE
             break
-        writes.repeated_pairs += writes.items[i].repetitions
         slot[0] = i + 1
     if slot_count > STACK_SLOTS:
         free(slots)
@@ -137,12 +134,10 @@ cdef inline bint follow_write(Write* write, const Write* earlier) noexcept nogil
     """Take over the ranks from the previous write of the same key, if any. Return whether there is a conflict."""
     write.lowest_rank = write.rank
     write.lowest_strict_rank = UINT32_MAX if write.may_repeat else write.rank
-    write.repetitions = 0
     if earlier == NULL:
         return False
     write.lowest_rank = min(write.lowest_rank, earlier.lowest_rank)
     write.lowest_strict_rank = min(write.lowest_strict_rank, earlier.lowest_strict_rank)
-    write.repetitions = earlier.repetitions + 1
     return (write.lowest_strict_rank if write.may_repeat else write.lowest_rank) < write.rank
 
 
@@ -220,7 +215,6 @@ cdef bint has_overlap(WriteList* writes, const Points* points, Node* tree) noexc
         if write.is_range:
             end = find_position_near(end_of(write, points), points, first)
             if first == end:
-                writes.has_empty_range |= not write.may_repeat
                 continue
             if add_range(tree, leaf_at(first, points), leaf_at(end, points), write.rank) < write.rank:
                 return True

@@ -88,7 +88,6 @@ cdef class Context:
     cdef int slot                   # on a shard, the hash slot of the request; see `shards/slots.pxd`
     cdef Py_ssize_t value_limit_bytes
     cdef bint read_only             # writes raise ReplyError
-    cdef bint has_collections       # the cluster's protocol version allows collections
     cdef bint may_block             # False in a transaction or script, where blocking commands return immediately
     cdef bint no_touch              # the client has sent CLIENT NO-TOUCH ON
     cdef int access                 # the KeyAccess that `get` and `inspect` require; from the command's traits
@@ -139,9 +138,6 @@ cdef class Context:
     cdef int notify(self, Key key, int event) except -1
     # Raise Abort if a string or an element of this length cannot be stored. Call it before building the value.
     cdef int check_length(self, Py_ssize_t nbytes) except -1
-    # Raise Abort if a node of release 0.3 may still be in the cluster. `what` names the feature that it lacks.
-    cdef int require_protocol_9(self, bytes what) except -1
-    cdef bint uses_protocol_9(self) noexcept
 
     # Instead of replying, wait until one of `keys` is changed and then has `key_type`; 0 means any change. The command
     # `arguments` is then executed, and may block again. A timeout of 0 is infinite; its reply is the null array.

@@ -4,12 +4,10 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport (
-    JSON_MIN_VERSION, KeyType, LARGE_KEY_MIN_VERSION, MAX_KEY_BYTES, OLD_KEY_BYTES, OLD_VALUE_BYTES, Status,
-)
+from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
-from fastkv._core.limits cimport Limit, version_value_bytes
+from fastkv._core.limits cimport Limit
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport is_collection
 from fastkv._core.redis.argument_list cimport Arguments
@@ -98,16 +96,6 @@ cdef object invalid_key(Py_ssize_t nbytes):
         Status.KEY_TOO_LARGE if nbytes else Status.INVALID_KEY)
 
 
-cdef int check_large_key(Context c, Py_ssize_t nbytes) except -1:
-    if nbytes > MAX_KEY_BYTES:
-        raise invalid_key(nbytes)
-    if c.workspace.limits.version < LARGE_KEY_MIN_VERSION:
-        raise Abort(
-            b"ERR key too large: it has %d bytes, and the limit is %d until all nodes of the cluster are upgraded"
-            % (nbytes, OLD_KEY_BYTES), Status.KEY_TOO_LARGE)
-    return 0
-
-
 cdef int queue_cold_keys(Context c, Command command, Arguments arguments) except -1:
     """Queue all keys of a command such as MGET that are only on disk, so that one wait fetches them together."""
     cdef Key key
@@ -151,17 +139,7 @@ cdef inline bint may_be_kept(Context c, int traits) noexcept:
 
 
 cdef inline int check_value(Context c, uint8_t key_type, Key data) except -1:
-    if key_type == KeyType.TYPE_JSON and c.workspace.limits.version < JSON_MIN_VERSION:
-        raise Abort(
-            b"ERR JSON is not supported until all nodes of the cluster are upgraded; nothing was changed",
-            Status.UNSUPPORTED)
-    if not is_collection(key_type):
-        return c.check_length(data.nbytes)
-    if not c.has_collections:
-        raise Abort(
-            b"ERR collections are not supported until all nodes of the cluster are upgraded; nothing was changed",
-            Status.UNSUPPORTED)
-    return 0
+    return 0 if is_collection(key_type) else c.check_length(data.nbytes)
 
 
 @cython.final
@@ -173,8 +151,8 @@ cdef class Context:
 
     cdef Key authorize(self, Key key, int access) except *:
         cdef Denial denial
-        if key.nbytes > OLD_KEY_BYTES:
-            check_large_key(self, key.nbytes)
+        if key.nbytes > MAX_KEY_BYTES:
+            raise invalid_key(key.nbytes)
         if self.grants is not None and not self.grants.allow_key(access, self.db, key.at, key.nbytes, &denial):
             raise denied(&denial, key_bytes(key), b"")
         self.check_slot(key)
@@ -259,20 +237,6 @@ cdef class Context:
     cdef int check_length(self, Py_ssize_t nbytes) except -1:
         if nbytes > self.value_limit_bytes:
             raise over_limit(Limit.VALUE_SIZE, nbytes, self.value_limit_bytes, Status.VALUE_TOO_LARGE)
-        if nbytes > OLD_VALUE_BYTES and nbytes > version_value_bytes(&self.workspace.limits):
-            raise Abort(
-                b"ERR value too large: it has %d bytes, and the limit is %d until all nodes of the cluster are upgraded"
-                % (nbytes, version_value_bytes(&self.workspace.limits)), Status.VALUE_TOO_LARGE)
-        return 0
-
-    cdef bint uses_protocol_9(self) noexcept:
-        return self.workspace.limits.is_agreed      # the limits enter the log with that version
-
-    cdef int require_protocol_9(self, bytes what) except -1:
-        if not self.uses_protocol_9():
-            raise Abort(
-                b"ERR %b is not supported until all nodes of the cluster are upgraded; nothing was changed" % what,
-                Status.UNSUPPORTED)
         return 0
 
     # -- commands ------------------------------------------------------------------------------------------------------

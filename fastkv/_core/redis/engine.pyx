@@ -428,7 +428,7 @@ cdef int leave_footprint(Context c) except -1:
             break
     if not (footprint.has_changes or footprint.has_flushed or footprint.has_reads):
         return 0
-    if workspace.on_expired == DELETE_EXPIRED and workspace.read_revisions is None:
+    if workspace.on_expired == DELETE_EXPIRED:
         encoded = footprint.encode()
         workspace.hold(len(encoded))
         write_footprint(workspace.messages, encoded)

@@ -37,9 +37,9 @@ cpdef enum Unexecuted:
 cpdef enum ClientFlag:
     MAY_BLOCK = 0x01                # only for a batch of one command
     RESUMES = 0x02                  # the client sends the rest again if the engine stops it; see `pipeline.pyx`
-    LABELLED = 0x04                 # the record ends with a label; protocol version 9
-    NO_TOUCH = 0x08                 # CLIENT NO-TOUCH; a leader of release 0.4.0 ignores it
-    TRACKED = 0x10                  # its requests leave footprints; see `footprint.py`. An older leader ignores this
+    LABELLED = 0x04                 # the record ends with a label
+    NO_TOUCH = 0x08                 # CLIENT NO-TOUCH
+    TRACKED = 0x10                  # its requests leave footprints; see `footprint.py`
     TRACKS_READS = 0x20             # those include the keys that it reads
 
 

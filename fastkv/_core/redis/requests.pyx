@@ -389,16 +389,6 @@ def count_requests(bytes data not None):
     return count
 
 
-def first_request(bytes data not None):
-    """Return whether a batch starts with a transaction, and then its watches or else the command's arguments."""
-    cdef Cursor cursor
-    cdef Client client = Client(0, NULL, 0, 0, 0, 0, NULL)
-    cdef bint has_client = False
-    cursor_init(&cursor, data, len(data))
-    is_transaction = read_kind(&cursor, &client, &has_client) == RECORD_TRANSACTION
-    return is_transaction, read_arguments(&cursor)
-
-
 def tracked_commands(bytes data not None, Py_ssize_t start, Py_ssize_t stop):
     """Return (client ID, flags, database, commands) for the TRACKED requests of a batch, from `start` to `stop`."""
     cdef Cursor cursor

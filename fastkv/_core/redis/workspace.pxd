@@ -82,7 +82,6 @@ cdef class Workspace(Pages):
     cdef Changes changes
     cdef PartialStrings strings
     cdef Py_ssize_t held_bytes      # the size of the entry's changes, events and messages
-    cdef dict read_revisions        # None, or the revision of each key that was read from the table; 0 if missing
     cdef dict awaited               # the keys for which commands are blocked
     cdef list ready                 # those of them that were changed; the owner empties it
     cdef WriteBuffer effects        # the entry so far
@@ -154,7 +153,6 @@ cdef class Workspace(Pages):
     cdef void rollback_command(self) noexcept
     cdef int finish_request(self, Py_ssize_t reply_bytes) except -1
     cdef void rollback_request(self) noexcept
-    cdef int check_key_count(self) except -1
     cdef int log_revision(self) except -1
     cdef Py_ssize_t log_change(self, WriteBuffer out, const Change* change, uint8_t event) except -1
     # Append the private records, and return the entry without its outcomes. It is valid until `reset`.

@@ -14,7 +14,7 @@ from libc.stdint cimport INT32_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport KeyType, MAX_KEYS_PER_ENTRY
+from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32, store_u64
 from fastkv._core.fiber cimport cpu_time as fiber_cpu_time
 from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, key_bytes
@@ -28,7 +28,6 @@ from fastkv._core.redis.changes cimport (
 )
 from fastkv._core.redis.partial_strings cimport PartialStrings
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing
-from fastkv._core.state.changes.edits cimport EDITS_MIN_VERSION
 from fastkv._core.state.changes.key_events cimport EVENT_EXPIRED, EVENT_XGROUP_CREATECONSUMER
 from fastkv._core.state.effects cimport (
     EFFECTS_HEADER_BYTES, EFFECT_DELETE, EFFECT_EVENT, EFFECT_EXPIRE, EFFECT_PUBLISH, EFFECT_WRITE, ENDS_REVISION,
@@ -41,7 +40,7 @@ from fastkv._core.state.patch cimport write_patch
 from fastkv._core.state.string_editor cimport LONG_STRING_BYTES
 
 from fastkv._core.limits import RequestLimits
-from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain, over_limit
+from fastkv._core.redis.errors import KeyExpired, NeedsDrain, over_limit
 from fastkv._core.state.patch import patched
 from fastkv._core.state.store.store_lookup import WouldBlock
 
@@ -261,14 +260,13 @@ cdef class Workspace(Pages):
         cdef int64_t nbytes = self.held_bytes - self.request_bytes + reply_bytes
         cdef int64_t keys = self.changes.count - self.request_keys
         cdef int64_t disk_bytes = rewritten_bytes(keys, self.table.store_bytes())
-        cdef int64_t edited_bytes = self.strings.request_bytes if self.limits.version >= EDITS_MIN_VERSION else 0
         if 0 < self.table.disk_room_bytes < disk_bytes:
             raise over_limit(Limit.DISK_SPACE, disk_bytes, self.table.disk_room_bytes)
         self.check(Limit.ENTRY_SIZE, nbytes)
         return self.check(
             Limit.REQUEST_MEMORY,
             change_memory(keys, nbytes) + dirty_memory(&self.limits, keys, self.table.store_bytes())
-            + 2 * edited_bytes)     # in the memtable, and in its checkpoint
+            + 2 * self.strings.request_bytes)     # in the memtable, and in its checkpoint
 
     cdef int set(self, Key key, uint8_t key_type, Key data, uint64_t lease, bint edited) except -1:
         invariant(0 < key.nbytes < KEY_BUFFER_BYTES and not is_private(key.at, key.nbytes), "invalid key in a change")
@@ -283,15 +281,12 @@ cdef class Workspace(Pages):
     cdef bint should_edit(self, Value value, Py_ssize_t nbytes) noexcept:
         if value is None or value.key_type or value.stored.nbytes < LONG_STRING_BYTES:
             return False
-        return self.limits.is_agreed and nbytes <= value.stored.nbytes // MAX_EDITED_SHARE
+        return nbytes <= value.stored.nbytes // MAX_EDITED_SHARE
 
     cdef int edit(self, Key key, Value value, Py_ssize_t offset, Key data, uint64_t lease) except -1:
         invariant(not lease or lease & TTL_FLAG or self.table.leases.find(lease) != NULL, "unknown lease in a change")
         cdef Partial string = Partial(0, value.stored.nbytes)
-        cdef Py_ssize_t earlier_bytes = self.strings.request_bytes
         self.held_bytes += self.strings.edit(key, offset, data, &string)
-        if self.limits.version < EDITS_MIN_VERSION:     # each node then applies the request as a whole write
-            self.held_bytes += self.strings.request_bytes - earlier_bytes
         self.work += data.nbytes // BYTES_PER_WORK
         cdef Change* change = new_change(PARTIAL, key, Key(<const uint8_t*>&string, sizeof(Partial)), empty())
         change.lease = lease
@@ -300,10 +295,7 @@ cdef class Workspace(Pages):
         return self.check_size(0)
 
     cdef bint vacate(self, Key key, uint64_t kept_id) except -1:
-        cdef bint is_blind = self.read_revisions is not None and key_bytes(key) not in self.read_revisions
         cdef Value old = self.find(key)
-        if is_blind and self.changes.find(key) == NULL:     # the result does not depend on the key
-            del self.read_revisions[key_bytes(key)]
         if old is not None and 0 < id_of(old.key_type, old.stored) != kept_id:
             self.drop_pages(old.stored)
         return old is not None
@@ -411,8 +403,6 @@ cdef class Workspace(Pages):
             self.changes.finish_command()
             if self.held_bytes - self.request_bytes + reply_bytes > SMALL_REQUEST_BYTES:
                 self.check_size(reply_bytes)
-            if not self.limits.is_agreed:
-                self.check_key_count()
             self.table.may_restart = False      # from here on, it must not start again
             try:
                 self.log_revision()
@@ -422,16 +412,6 @@ cdef class Workspace(Pages):
             finally:
                 self.effects.length = complete_bytes
         self.events.length = self.messages.length = 0
-        return 0
-
-    cdef int check_key_count(self) except -1:
-        cdef Py_ssize_t i, count = 0
-        for i in range(self.changes.request_count()):
-            count += is_user_key(self.changes.of_request()[i])
-        if count > MAX_KEYS_PER_ENTRY:
-            raise Abort(
-                b"ERR a request cannot change more than %d keys until all nodes of the cluster are upgraded; split it"
-                % MAX_KEYS_PER_ENTRY)
         return 0
 
     cdef int log_revision(self) except -1:
@@ -542,8 +522,6 @@ cdef inline Value find_applied(Workspace workspace, Key key):
         exists = workspace.table.locate_record(key.at, key.nbytes, &record.at, &record.nbytes)
     else:
         exists = workspace.table.locate(key.at, key.nbytes, &record.at, &record.nbytes)
-    if workspace.read_revisions is not None:
-        workspace.read_revisions[key_bytes(key)] = record_mod_revision(record.at) if exists else 0
     if not exists:
         return None
     cdef Value value = Value.__new__(Value)

@@ -106,8 +106,6 @@ class ChangeFeed:
     def add_unlogged(self, revision: int, footprint: Footprint) -> None:
         """Pass on a request that has seen all changes up to `revision`. After a long read, that may be an old one."""
         self.advance()
-        # Before protocol version 8, this node executes writes too, and may reply before it has applied them.
-        footprint.is_incomplete |= footprint.has_changes
         self._listener.begin_request(footprint)
         keys = footprint.overwritten | footprint.reads if footprint.overwritten else footprint.reads
         outdated = () if footprint.is_part else self._changed_since(revision, keys)

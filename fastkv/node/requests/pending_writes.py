@@ -57,7 +57,7 @@ class RemoteReceiver:
 class WaitingBatch:
     """A batch that is not in any log yet.
 
-    It waits for a leader, for this node's store to catch up, or for the cluster to reach its protocol version.
+    It waits for a leader, for this node's store to catch up, or for the cluster's protocol version to be known.
     """
 
     def __init__(
@@ -65,8 +65,6 @@ class WaitingBatch:
     ) -> None:
         self.batch, self.waiters = batch, waiters
         self.leader_deadline, self.deadline = leader_deadline, deadline
-        self.version = 0
-        """The minimum protocol version that the batch requires."""
         self.stamp = 0
         """The stamp of the auth version that authorized it; see `auth_guard`."""
         self.is_outdated = False

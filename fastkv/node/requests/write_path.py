@@ -100,12 +100,12 @@ class WritePath:
 
     # -- routing -------------------------------------------------------------------------------------------------------
 
-    def submit(self, batch: EntryBatch, waiters: Waiters, now: int, version: int = 0) -> None:
-        """Accept a batch from local clients. It waits until the cluster reaches protocol `version`."""
+    def submit(self, batch: EntryBatch, waiters: Waiters, now: int) -> None:
+        """Accept a batch from local clients."""
         if self._waiting and self._raft.leader and not self.is_behind and self._sequencer.is_shared:
             self._route_waiting()       # queued batches go first
         arrived = self._new_waiting_batch(batch, waiters, now)
-        arrived.version, arrived.stamp = version, self._guard.stamp
+        arrived.stamp = self._guard.stamp
         self._route(arrived)
 
     def submit_own(self, batch: EntryBatch, done: Callable[[int, bytes], object], now: int) -> None:
@@ -123,8 +123,7 @@ class WritePath:
         """Propose the batch, forward it to the leader, or queue it until one of these is possible."""
         raft = self._raft
         is_leader = raft.role == LEADER and not raft.transferee
-        cluster = self._machine.capabilities
-        can_leave = cluster.is_known and waiting.version <= cluster.version and not self.is_behind
+        can_leave = self._machine.capabilities.is_known and not self.is_behind
         held_bytes = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes
         if waiting.is_outdated:
             self._reject_once_applied(waiting)
@@ -303,8 +302,7 @@ class WritePath:
                 if paced_until < deadline if is_paced else until < min(waiting.leader_deadline, deadline):
                     self._waiting.append(waiting)
                 else:
-                    early = leader and waiting.version > self._machine.capabilities.version > 0
-                    self._fail(waiting.batch, waiting.waiters, Status.UNSUPPORTED if early else status)
+                    self._fail(waiting.batch, waiting.waiters, status)
             self._waiting_bytes = sum(w.batch.nbytes for w in self._waiting)
 
     def refuse_waiting(self, status: int) -> None:

@@ -36,6 +36,12 @@ def test_a_peer_must_support_the_cluster_s_version(version):
     assert problem.startswith("this cluster uses protocol version 12, ")
 
 
+def test_the_second_attempt_of_an_old_peer_gets_the_same_advice():
+    """A node of 0.6 that is refused dials again with version 1, whose HELLO is shorter, and logs only that reply."""
+    body = encode_hello_body(PEER_ROLE, "node-2", "demo", version=1)[:-2]
+    assert "finalize first" in negotiate_version(decode_hello(body), 12, 10)[1]
+
+
 def test_a_node_s_range_includes_the_version_in_any_log():
     """A node of 0.6 that has not received its first entry has version 1 there, and rejects a range without it."""
     assert decode_hello(encode_hello_body(PEER_ROLE, "node-2", "demo", version=12)).oldest == 1

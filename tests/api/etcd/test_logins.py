@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 import redis
 
-from fastkv._core.redis.internal_commands.renew_logins import MAX_UNGROUPED_LOGINS, RENEW_LOGINS
+from fastkv._core.redis.internal_commands.renew_logins import RENEW_LOGINS
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
 from fastkv.config.settings import AuthSettings
@@ -171,9 +171,9 @@ def test_the_tokens_of_a_password_are_not_attributed_to_others_in_its_group(tmp_
 
 
 @pytest.mark.long
-def test_more_tokens_than_one_record_holds_outlast_a_restart(tmp_path):
+def test_many_tokens_outlast_a_restart(tmp_path):
     """Logging in would take minutes of Argon2, so the node issues the tokens directly."""
-    hashes = [f"hash-{number}" for number in range(MAX_UNGROUPED_LOGINS + 500)]
+    hashes = [f"hash-{number}" for number in range(10_500)]
     tokens = {}
     with running_node(tmp_path) as node:
         logins = node.runtime.service.authenticator.logins

@@ -166,13 +166,10 @@ def test_users_and_roles_are_reported(saved, tmp_path):
     assert "warning: etcd roles are not migrated: 'readers'" in done.stderr
 
 
-def test_options_and_versions_that_do_not_apply_are_refused(saved, tmp_path):
+def test_options_that_do_not_apply_are_refused(saved, tmp_path):
     cluster = new_cluster(tmp_path / "new")
     assert restore(saved.empty.path, cluster, "node-1", "--archive", str(tmp_path))[1]["code"] == "RESTORE_REFUSED"
-    cluster.configure(cluster={"protocol_version": 10})      # too old for the longest key
-    assert restore(saved.filled.path, cluster, "node-1")[1]["code"] == "NEWER_VERSION"
-    cluster.configure(cluster={"protocol_version": 6})
-    assert restore(saved.empty.path, cluster, "node-1")[1]["code"] == "NEWER_VERSION"
+
 
 
 @pytest.mark.parametrize(

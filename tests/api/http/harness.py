@@ -53,6 +53,11 @@ class HttpApi:
         with fastkv.connect(self.node.endpoint, timeout=60) as kv:
             return {item.key: item.value for item in kv.scan()}
 
+    def limit_request_memory(self, nbytes: int) -> None:
+        """Lower the limit below its setting's minimum, so that a few keys exceed it."""
+        limits = self.service.request_limits._replace(memory_bytes=nbytes)
+        self.node.call(lambda: self.node.runtime.machine.table.set_limits(limits))
+
     def spy(self, method: str) -> AbstractContextManager[mock.Mock]:
         """Record the calls of one of the service's methods."""
         owner = self.service.scans if method == "scan" else self.service.encoded

@@ -9,8 +9,6 @@ import pytest
 import redis
 
 from fastkv._core.codes import MAX_KEY_BYTES, KeyType
-from fastkv.model.capabilities import capabilities_of
-from fastkv.service.node_service import NodeService
 from fastkv.service.results import TYPE_NAMES
 from tests.api.http.bodies import value_of
 from tests.api.http.harness import HttpApi, MakeApi, get, receive_all, split_responses
@@ -56,11 +54,12 @@ def test_a_cursor_keeps_its_database(api: HttpApi) -> None:
     assert keys_of(api.request("GET", f"/kv?cursor={cursor}").json) == [b"c/2"]
 
 
-def test_a_paged_delete_stays_in_its_database(api: HttpApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(NodeService, "capabilities", capabilities_of(2))        # without range deletions
-    for path in ("/kv/p/1?db=4", "/kv/p/2?db=4", "/kv/p/1"):
+def test_a_paged_delete_stays_in_its_database(make_api: MakeApi) -> None:
+    api = make_api()
+    for path in ("/kv/p/1", *(f"/kv/p/{number}?db=4" for number in range(20))):
         api.request("PUT", path, "v")
-    assert api.request("DELETE", "/kv?prefix=p/&db=4").json["deleted"] == 2
+    api.limit_request_memory(2000)
+    assert api.request("DELETE", "/kv?prefix=p/&db=4").json == {"deleted": 20, "revision": 41, "in_parts": True}
     assert keys_of(api.request("GET", "/kv?prefix=p/").json) == [b"p/1"]
 
 

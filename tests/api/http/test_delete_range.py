@@ -4,16 +4,18 @@ from unittest import mock
 
 import pytest
 
-from fastkv._core.codes import MAX_KEYS_PER_ENTRY, Status
+from fastkv._core.codes import Opcode, Status
 from tests.api.http.harness import HttpApi, MakeApi
 
 
-def test_a_cluster_without_range_deletes_deletes_page_by_page(make_api: MakeApi) -> None:
-    api = make_api(cluster={"protocol_version": 2})
+def test_too_many_keys_are_deleted_page_by_page_and_this_is_reported(make_api: MakeApi) -> None:
+    api = make_api()
     api.fill(["a", *(f"tmp:{number}" for number in range(600)), "tmp;", "z"])
-    assert api.request("DELETE", "/kv?prefix=a", headers={"Idempotency-Key": "x"}).status == 400
+    api.limit_request_memory(20_000)
+    refused = api.request("DELETE", "/kv?prefix=tmp%3A", headers={"Idempotency-Key": "x"})
+    assert (refused.status, refused.json["code"]) == (413, "TOO_MANY_KEYS")
     answer = api.request("DELETE", "/kv?prefix=tmp%3A")
-    assert (answer.status, answer.json) == (200, {"deleted": 600, "revision": 1203})
+    assert (answer.status, answer.json) == (200, {"deleted": 600, "revision": 1203, "in_parts": True})
     assert list(api.stored()) == [b"a", b"tmp;", b"z"]
     assert api.request("DELETE", "/kv?prefix=tmp%3A").json == {"deleted": 0, "revision": 1203}
 
@@ -43,9 +45,11 @@ def test_single_key_options_are_refused_and_not_ignored(api: HttpApi, header: st
 )
 def test_not_done_and_partly_done_are_distinguished(make_api: MakeApi, failures: dict, expected: tuple) -> None:
     def fail_some(caller, opcode, key, value, deliver, **options):
+        if opcode == Opcode.DELETE_RANGE:
+            return deliver(Status.TOO_MANY_KEYS, 0, 0, b"")
         return deliver(failures[key], 0, 0, b"") if key in failures else mock.DEFAULT
 
-    api = make_api(cluster={"protocol_version": 2})
+    api = make_api()
     api.fill(["a1", "a2"])
     with api.spy("write") as write:
         write.side_effect = fail_some
@@ -63,12 +67,3 @@ def test_all_keys_are_deleted_at_one_revision(api: HttpApi) -> None:
     assert api.request("DELETE", "/kv?prefix=all/").json == {"deleted": 0, "revision": before + 1}
     assert api.request("GET", "/kv/all0").status == 200
     assert api.request("DELETE", "/kv?prefix=all0", headers=once).json["code"] == "IDEMPOTENCY_KEY_REUSED"
-
-
-@pytest.mark.integration
-def test_too_many_keys_are_deleted_in_batches_and_this_is_reported(make_api: MakeApi) -> None:
-    api, count = make_api(cluster={"protocol_version": 3}), MAX_KEYS_PER_ENTRY + 1
-    api.fill(f"a{number}" for number in range(count))
-    refused = api.request("DELETE", "/kv?prefix=a", headers={"Idempotency-Key": "x"})
-    assert (refused.status, refused.json["code"]) == (413, "TOO_MANY_KEYS")
-    assert api.request("DELETE", "/kv?prefix=a").json == {"deleted": count, "revision": 2 * count, "in_parts": True}

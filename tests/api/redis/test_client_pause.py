@@ -139,8 +139,3 @@ def test_a_shutdown_refuses_the_held_commands(serve):
     held(served, 1)
     assert served.node.stop() == 0
     assert [str(error).split()[0] for error in client.answers(2)] == ["NOTDONE"] * 2
-
-
-def test_it_is_refused_while_older_nodes_would_ignore_it(share):
-    served = share(version=8)
-    assert served.connect().replies(LONG, "incr k") == ["ERR", 1]

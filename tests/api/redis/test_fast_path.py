@@ -1,6 +1,5 @@
 """The compiled connection sends commands to the engine itself, and keeps their replies in order."""
 
-import pytest
 
 from fastkv._core.codes import Status
 from fastkv.service.request_metrics import BinaryRequestMetrics
@@ -12,9 +11,8 @@ def counted(served: Served, op: str) -> int:
     return BinaryRequestMetrics(served.node.runtime.node.outbox.stats).totals[op, "OK"]
 
 
-@pytest.mark.parametrize("version", [3, 4])
-def test_only_canonical_integers_are_accepted(serve, version):
-    client = serve(version=version).connect()
+def test_only_canonical_integers_are_accepted(served):
+    client = served.connect()
     for stored in ("007", "+1", "-0", "-01"):
         assert client.replies(f"SET k {stored}", "INCR k", "GET k") == [OK, "ERR", stored.encode()]
     assert client.replies("SET k 0", "INCR k") == [OK, 1]

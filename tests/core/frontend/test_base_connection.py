@@ -12,7 +12,6 @@ from fastkv._core.frontend import base_connection
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.log.command import encode_command
-from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import encode_reads
 from tests.core.request_frames import RESPONSE, get, ping, put
 from tests.core.tcp import OUTPUT_LIMIT, Answer, Client, run, serving
@@ -257,7 +256,6 @@ def test_read_only_transactions_are_rejected_once_their_replies_pile_up() -> Non
         async with serving() as server:
             client = await server.client()
             await fill(client, bytes(100_000))
-            server.ingress.protocol_version = server.ingress.newest_version = PROTOCOL_VERSION
             body = encode_command(Kind.ENTRY_TXN, b"", encode_reads([b"k"]))
             await client.send(b"".join(encode_frame(Opcode.TXN, 0, 0, number, body) for number in range(1000)))
             codes = Counter(answer.code for answer in await client.answers(1000))

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode, Status
+from fastkv._core.codes import CommandFlag, Consistency, FrameFlag, Kind, Opcode, Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.limits import Limit, refusal
@@ -96,7 +96,6 @@ WRONG_WRITES = [
     (Opcode.DELETE, b"\0\0\0\0", Status.INVALID_KEY),
     (Opcode.PUT, struct.pack("<HBB", 65_001, 0, 0) + bytes(65_001), Status.KEY_TOO_LARGE),
     (Opcode.PUT, put_body(b"k", bytes(VALUE_LIMIT + 1)), Status.VALUE_TOO_LARGE),
-    (Opcode.PUT, put_body(b"k", lease=1), Status.UNSUPPORTED),
     (Opcode.PUT, put_body(b"k", session=(1, 2))[:12] + bytes(8) + b"k", Status.INVALID_REQUEST),
     (Opcode.DELETE, put_body(b"k", session=(1, 2))[:20], Status.INVALID_REQUEST),
     (Opcode.SESSION, b"", Status.INVALID_REQUEST),
@@ -104,7 +103,6 @@ WRONG_WRITES = [
     (Opcode.SESSION, b"\1" + bytes(8), Status.INVALID_REQUEST),
     (Opcode.SESSION, bytes(8), Status.INVALID_REQUEST),
     (Opcode.SESSION, b"\1" + bytes(6) + b"\1", Status.INVALID_REQUEST),
-    (Opcode.PUT, put_body(b"k", compare=0, lease=1), Status.UNSUPPORTED),
 ]
 
 
@@ -112,21 +110,39 @@ WRONG_WRITES = [
 def test_an_invalid_write_is_rejected_immediately(
     harness: IngressHarness, opcode: int, body: bytes, status: Status
 ) -> None:
-    if status == Status.UNSUPPORTED:
-        harness.ingress.newest_version = 1
     text = refusal(Limit.VALUE_SIZE, 1001, 1000) if status == Status.VALUE_TOO_LARGE else status_message(status)
     assert harness.ask_now(opcode, body) == (status, 0, 0, text)
     assert harness.nothing_taken()
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("confirmed_version", [11, 12])
+def test_replacing_a_type_needs_version_12_as_of_a_read_round(
+    harness: IngressHarness, in_transaction: bool, confirmed_version: int
+) -> None:
+    opcode, body = Opcode.PUT, bytearray(put_body(b"k"))
+    body[2] |= CommandFlag.REPLACE_TYPE
+    if in_transaction:
+        steps = struct.pack("<4HIBBH", 0, 1, 0, 0, len(body), opcode, 0, 0) + body
+        opcode, body = Opcode.TXN, encode_command(Kind.ENTRY_TXN, b"", steps)
+    harness.ingress.protocol_version = 11
+    answers = harness.ask(opcode, bytes(body))
+    assert (answers, harness.ingress.take_writes()) == ([], None)
+    harness.ingress.protocol_version = confirmed_version
+    harness.ingress.take_reads().serve(harness.table)
+    harness.outbox.flush()
+    assert [answer[0] for answer in answers] == [Status.UNSUPPORTED] * (confirmed_version == 11)
+    assert (harness.ingress.take_writes() is not None) == (confirmed_version == 12)
+
+
 def test_a_session_is_opened_with_the_limit_of_this_node(harness: IngressHarness) -> None:
-    harness.ingress.protocol_version = 1        # whose entry has no ID
     assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
     harness.ingress.session_limit = 77
     assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
     taken = harness.ingress.take_writes()
     assert taken is not None
-    assert taken[0].entries() == [Entry(Kind.ENTRY_SESSION, encode_session(limit)) for limit in (4096, 77)]
+    bodies = [encode_session(limit) + (2).to_bytes(8, "little") for limit in (4096, 77)]
+    assert taken[0].entries() == [Entry(Kind.ENTRY_SESSION, body) for body in bodies]
 
 
 def test_session_ids_are_unpredictable(harness: IngressHarness) -> None:

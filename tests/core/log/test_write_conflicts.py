@@ -9,7 +9,7 @@ import pytest
 from fastkv._core.codes import Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log import txn_codec
-from fastkv._core.log.txn_codec import LARGE_TXN_MIN_VERSION, MAX_LEVELS, STEPS_PER_RANGE, step_limit
+from fastkv._core.log.txn_codec import MAX_LEVELS, STEPS_PER_RANGE, step_limit
 from fastkv.service.results import TxnResult
 from fastkv.wire import transaction_json
 from fastkv.wire.requests import Delete, DeleteRange, Get, Put, Txn
@@ -63,7 +63,7 @@ def has_conflict(txn, keys):
 @pytest.mark.parametrize("etcd_rules", [False, True])
 def test_exactly_the_conflicting_transactions_are_refused(etcd_rules):
     random = Random(93)
-    node = Node(LARGE_TXN_MIN_VERSION)
+    node = Node()
     outcomes = Counter()
     for _ in range(1000):
         keys = random.choice(KEY_SETS)
@@ -85,7 +85,7 @@ def ranges(count):
     return [DeleteRange(b"%06d" % number, b"%06d/" % number) for number in range(count)]
 
 
-BEYOND_RELEASE_0_5 = {
+UNUSUAL = {
     "levels": lambda: Txn((), nested(MAX_LEVELS)),
     "nested transactions": lambda: Txn((), (), [Txn()] * 25_001, etcd_rules=True),
     "ranges": lambda: Txn((), ranges(2897)),
@@ -94,21 +94,15 @@ BEYOND_RELEASE_0_5 = {
 }
 
 
-@pytest.mark.parametrize("kind", BEYOND_RELEASE_0_5)
-def test_what_an_older_node_refuses_waits_for_the_upgrade(kind):
-    txn = BEYOND_RELEASE_0_5[kind]()
-    assert Node(LARGE_TXN_MIN_VERSION - 1).do(txn) == Status.UNSUPPORTED
-    assert Node(LARGE_TXN_MIN_VERSION).do(txn).succeeded
-
-
-def test_what_an_older_node_accepts_needs_no_upgrade():
-    for steps in (nested(4), ranges(2896)):
-        assert Node(LARGE_TXN_MIN_VERSION - 1).do(Txn((), steps)).succeeded
+@pytest.mark.parametrize("kind", UNUSUAL)
+def test_a_large_or_unusual_transaction_is_executed(kind):
+    txn = UNUSUAL[kind]()
+    assert Node().do(txn).succeeded
 
 
 def test_the_levels_are_limited():
     assert transaction_json.MAX_LEVELS == txn_codec.MAX_LEVELS
-    assert Node(LARGE_TXN_MIN_VERSION).do(Txn((), nested(MAX_LEVELS + 1))) == Status.TRANSACTION_TOO_LARGE
+    assert Node().do(Txn((), nested(MAX_LEVELS + 1))) == Status.TRANSACTION_TOO_LARGE
 
 
 @pytest.mark.long
@@ -116,7 +110,7 @@ def test_the_levels_are_limited():
 def test_the_steps_and_ranges_follow_the_memory_of_a_request(kind):
     old_limit = step_limit(1 << 20)
     steps = [Get(b"k")] * (old_limit + 1) if kind == "steps" else ranges(old_limit // STEPS_PER_RANGE + 1)
-    node = Node(LARGE_TXN_MIN_VERSION)
+    node = Node()
     node.table.set_limits(RequestLimits(memory_bytes=256 << 20))
     assert node.do(Txn((), (), steps)) == Status.TRANSACTION_TOO_LARGE
     node.table.set_limits(RequestLimits())

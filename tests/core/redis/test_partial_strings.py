@@ -25,7 +25,7 @@ def test_long_strings_behave_as_in_redis(compare, seed):
 def history(seed, *, edits):
     """Return all replies and final records, with edits on entries in flight, or with whole writes on none."""
     rng, lag, local, requests = random.Random(seed), random.Random(seed), LaggingEngine(), []
-    local.table.set_limits(LIMITS, is_agreed=edits, version=11 if edits else 8)
+    local.table.set_limits(LIMITS, version=11 if edits else 10)     # version 10 applies an edit as a whole write
     for _ in range(600):
         local.now_ms += 1
         kind, key = rng.random(), rng.choice(KEYS)
@@ -94,14 +94,3 @@ def test_an_entry_and_a_request_edit_no_more_strings_than_a_node_can_copy():
     local.run()
     assert {request.reply for request in requests} == {b":0\r\n"}
     assert local.entries - before == 6
-
-
-def test_during_an_upgrade_an_edit_fills_an_entry_like_a_whole_write():
-    local = LocalEngine()
-    local.table.set_limits(LIMITS, version=10)
-    assert local("set", "k", bytes(3 << 20)) == OK
-    for _ in range(12):
-        local.submit([[b"append", b"k", b"x"]])
-    local.run()
-    assert local.entries > 4
-    assert local.table.history.nbytes == local.follower.history.nbytes

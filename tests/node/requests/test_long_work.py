@@ -8,14 +8,12 @@ from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.requests import CommandBatch
-from fastkv.model.capabilities import capabilities_of
 from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks import cluster_time
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, BUSY, HEARTBEAT
-from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG
 from tests.marks import expect_mark
 from tests.node.conftest import Bench
@@ -245,8 +243,6 @@ def test_a_large_batch_is_sent_once_and_waits_for_its_transfer_but_not_for_ever(
     nbytes, answers = LARGE_ENTRY_BYTES, []
     follower = Bench(THREE)
     follower.follow()
-    follower.node.ingress.protocol_version = PROTOCOL_VERSION
-    follower.machine.capabilities = capabilities_of(PROTOCOL_VERSION)
     request_id = follower.sink.expect(lambda *answer: answers.append(answer[0]))
     follower.node.commands.ingress.open_writes().add(follower.sink, request_id, [[b"set", b"k", bytes(nbytes)]])
 

@@ -91,7 +91,6 @@ cdef int set_field_deadline(Collection fields, bytes name, uint64_t deadline_ms)
     if old is not None:
         schedule.pop(old + name)
     if deadline_ms:
-        fields.context.require_protocol_9(b"a TTL on the field of a hash")
         fields.context.workspace.uses_time = True
         schedule.put(encoded + name, b"")
     fields.meta_len = DEADLINE_BYTES if schedule.count else 0

@@ -1,7 +1,7 @@
 """The index of a sorted set: its second tree, from each member to its score.
 
 A sorted set that is one leaf without long records has no index, and is searched linearly, like a listpack in Redis. It
-gets one when it outgrows that leaf, and keeps it. Before protocol version 9, every sorted set gets one.
+gets one when it outgrows that leaf, and keeps it. A small one from an old store may have one too.
 """
 
 from libc.stdint cimport uint8_t
@@ -68,7 +68,7 @@ cdef int put_member(Collection zset, Node path, Key member, double old_score, do
     zset.items.set(zset.items.seek(entry), entry, empty())
     if has_index(zset):
         zset.second.set(path, with_hash(zset.context, member), store_score(encoded, score))
-    elif not (zset.items.root.is_leaf and entry.nbytes <= MAX_INLINE_KEY_BYTES and zset.context.uses_protocol_9()):
+    elif not (zset.items.root.is_leaf and entry.nbytes <= MAX_INLINE_KEY_BYTES):
         fill_index(zset, zset.tree(INDEX))
     return 0
 

@@ -45,13 +45,8 @@ cdef int publish(Context c, Arguments arguments) except -1:
     cdef bint sharded = c.command.name == b"spublish"
     if c.read_only:
         raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
-    if sharded:                     # an older node would deliver it as an ordinary message
-        c.require_protocol_9(b"SPUBLISH in a transaction or script")
+    if sharded:
         c.check_slot(arguments.at(1))
-    if not c.has_collections:
-        raise Abort(
-            b"ERR PUBLISH in a transaction or script is not supported until all nodes of the cluster are upgraded; "
-            b"nothing was changed", Status.UNSUPPORTED)
     if c.grants is not None and not c.grants.covers_channels(KeyAccess.WRITES, channel, channel + b"\0"):
         shown = channel[:MAX_KEY_BYTES]
         denial = DENIAL.pack(KeyAccess.WRITES, 0, False, len(shown))

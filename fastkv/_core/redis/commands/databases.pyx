@@ -54,15 +54,6 @@ cdef bytes FIRST_KEY = b"\0"
 cdef bytes NEEDS_RANGES = b"ERR the keys must be deleted by range"
 
 
-cdef int require_range_reads(Workspace workspace) except -1:
-    if workspace.read_revisions is not None and workspace.on_expired == DELETE_EXPIRED:
-        raise Abort(
-            b"ERR a transaction or script that may write cannot use all keys of a database until all nodes of the "
-            b"cluster are upgraded; send KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB or FLUSHALL on its own",
-            Status.UNSUPPORTED)
-    return workspace.require_applied()
-
-
 cdef inline bint is_lone_read(Context c) noexcept:
     """Return whether a command delays no write, so that only each of its pages has a time limit."""
     return c.workspace.on_expired != DELETE_EXPIRED and not c.in_script
@@ -92,7 +83,7 @@ cdef class Search:
         self.c, self.pattern, self.found = c, pattern, []
         self.start, self.end = prefix or FIRST_KEY, prefix_end(prefix)
         c.authorize_range(c.db, self.start, self.end, c.access)
-        require_range_reads(c.workspace)
+        c.workspace.require_applied()
         if c.workspace.table.slots is not None and c.workspace.table.slots.is_restored:
             raise Abort(c.shared.redirect(0), Status.NO_SLOTS)
 
@@ -254,7 +245,7 @@ cdef int64_t count_keys(Context c) except -1:
     cdef const uint8_t* record = NULL
     cdef Py_ssize_t nbytes = 0
     cdef bytes name
-    require_range_reads(c.workspace)
+    c.workspace.require_applied()
     c.workspace.spend(c.workspace.changes.count)
     for name in sorted([each for each in c.workspace.changes.keys() if db_of(<bytes>each, len(each)) == c.db]):
         count += c.workspace.changes.find(borrow(name)).kind != DELETED
@@ -309,10 +300,7 @@ cdef int flushall(Context c, Arguments arguments) except -1:
 
 
 def flush_directly(Context c not None, list arguments not None):
-    """Execute `DIRECT_FLUSH first stop FLUSHDB|FLUSHALL …` on a range of databases.
-
-    An older leader refuses it. That one would flush without events, so its clients' caches would remain stale.
-    """
+    """Execute `DIRECT_FLUSH first stop FLUSHDB|FLUSHALL …` on a range of databases."""
     c.access, c.counts_reads = KeyAccess.WRITES, False
     try:
         flush(c, Arguments(arguments[3:]), int(arguments[1]), min(int(arguments[2]), <int>PRIVATE_DB))

@@ -9,7 +9,7 @@
 
 from libc.stdint cimport int64_t
 
-from fastkv._core.codes cimport LARGE_KEY_MIN_VERSION, MAX_KEY_BYTES, Status
+from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
@@ -36,7 +36,6 @@ SOURCE_PREFIX = b"\xff\xffl"
 
 cdef enum:
     MAX_NAME_BYTES = MAX_KEY_BYTES - 1      # its key starts with a letter
-    OLD_NAME_BYTES = 1024                   # the limit before LARGE_KEY_MIN_VERSION
 
 cdef bytes CATALOG_KEY = b"\xff\xffc", FUNCTION_PREFIX = b"\xff\xfff", NOT_FOUND = b"ERR Function not found"
 cdef tuple HELP = (
@@ -48,14 +47,10 @@ cdef tuple HELP = (
 
 # -- libraries ---------------------------------------------------------------------------------------------------------
 
-cdef int check_name(Context c, bytes owner, bytes name) except -1:
+cdef int check_name(bytes owner, bytes name) except -1:
     """Raise ReplyError if the name of a library or a function is too long for its key."""
     if len(name) > MAX_NAME_BYTES:
         raise ReplyError(b"ERR a %b's name has %d bytes; the limit is %d" % (owner, len(name), MAX_NAME_BYTES))
-    if len(name) > OLD_NAME_BYTES and c.workspace.limits.version < LARGE_KEY_MIN_VERSION:
-        raise ReplyError(
-            b"ERR a %b's name has %d bytes; the limit is %d until all nodes of the cluster are upgraded"
-            % (owner, len(name), OLD_NAME_BYTES))
     return 0
 
 
@@ -75,7 +70,7 @@ cdef bytes parse_library_name(Context c, bytes source):
         name = option[5:].strip(b"\"'")
     if name is None:
         raise ReplyError(b"ERR Library name was not given")
-    check_name(c, b"library", name)
+    check_name(b"library", name)
     if not re.fullmatch(rb"\w+", name):
         raise ReplyError(b"ERR " + INVALID_NAME)
     if engine.lower() != b"#!lua":
@@ -105,7 +100,7 @@ cdef int authorize_change(Context c) except -1:
     cdef int db
     for db in range(c.databases):
         c.authorize_range(db, b"", b"", <int>KeyAccess.READS | <int>KeyAccess.WRITES)
-    return c.require_protocol_9(b"FUNCTION")
+    return 0
 
 
 cdef int remove_library(Context c, dict catalog, str name) except -1:
@@ -128,7 +123,7 @@ cdef int add_library(Context c, dict catalog, bytes source) except -1:
         raise ReplyError(b"ERR No functions registered")
     for text, function in functions.items():
         name = text.encode()
-        check_name(c, b"function", name)
+        check_name(b"function", name)
         if c.workspace.read(function_key(name)) is not None:
             raise ReplyError(b"ERR Function %b already exists" % name)
         c.workspace.write(function_key(name), b" ".join([name, library, digest, *flags_of(function)]))

@@ -50,9 +50,6 @@ cdef class CommandIngress:
     cdef bint is_open(self, CommandBatch batch) noexcept
     # Return whether a connection that has requests in a batch may add one of this size.
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept
-    # What the cluster's protocol version allows.
-    cdef bint has_effects(self) noexcept
-    cdef bint has_protocol_9(self) noexcept
     cpdef bint has_tickets(self) noexcept
     # Serve a batch from this node's local state: now, or once its records are in memory.
     cpdef object serve_stale(self, CommandBatch batch)

@@ -8,7 +8,7 @@ cimport cython
 from libc.stdint cimport uint16_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport EFFECTS_MIN_VERSION, PIPELINING_MIN_VERSION, Status
+from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.read_batch cimport ReadBatch
@@ -80,15 +80,7 @@ cdef class CommandIngress:
 
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept:
         """Long pipelines leave half of a batch to other connections, so that one of them cannot fill the queue."""
-        if batch is self.writes and not self.has_effects():
-            return False            # the requests of the batch would not be executed in order
         return self.is_open(batch) and 2 * (size_of(batch) + nbytes) <= self.ingress.open_limit_bytes
-
-    cdef bint has_effects(self) noexcept:
-        return self.ingress.protocol_version >= EFFECTS_MIN_VERSION
-
-    cdef bint has_protocol_9(self) noexcept:
-        return self.ingress.protocol_version >= PIPELINING_MIN_VERSION
 
     cpdef bint has_tickets(self) noexcept:
         """Return whether the leader can read a RECORD_TICKET."""
@@ -197,7 +189,7 @@ cdef int find_pending(CommandIngress owner) except -1:
     cdef int pending = 0
     if ingress.has_other_work or (len(owner.paused) and not ingress.table.is_applying):
         pending |= PENDING_BACKGROUND
-    if ingress.writes.entries.count or ingress.queue.nbytes or ingress.deferred.entries.count:
+    if ingress.writes.entries.count or ingress.queue.nbytes or ingress.keep_alives.entries.count:
         pending |= PENDING_WRITES
     if has_reads(ingress.reads) or has_reads(ingress.lease_reads):
         pending |= PENDING_READS

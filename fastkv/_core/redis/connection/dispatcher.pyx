@@ -23,7 +23,7 @@ With lease reads, the leader serves a single read immediately. A pipeline is che
 from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport EFFECTS_MIN_VERSION, Status
+from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.decimal cimport write_decimal
 from fastkv._core.frontend.base_connection cimport BaseConnection, LONG_REPLY_BYTES
@@ -285,7 +285,7 @@ cdef Request* add_request(
             refuse(self, metric, self.commands.refusal(writes), b"")
             return NULL
         pipeline.join(batch, self, self.state.client, writes)
-        pipeline.label = self.state.label if self.commands.has_protocol_9() else None
+        pipeline.label = self.state.label
     pipeline.batch.member_bytes += nbytes
     self.state.wrote |= writes
     return pipeline.add(kind, metric, self.state.client.db, self.stats.counts.now_us)
@@ -343,7 +343,7 @@ cdef inline int write_request(Dispatcher self, Request* request, Command command
         return write_command(self.pipeline.records, arguments)
     if needs_ticket(self, command.traits):
         add_ticket(self, request)
-    elif self.keeps_pops and command.traits & POPS_ELEMENTS and has_old_tickets(self):
+    elif self.keeps_pops and command.traits & POPS_ELEMENTS:
         request.ticket, prefix = self.owner.pops.issue_old_ticket()
         arguments = Arguments(prefix + arguments[:])
     return write_command(self.pipeline.records, arguments)
@@ -436,11 +436,6 @@ cdef inline bint needs_ticket(Dispatcher self, int traits) noexcept:
     return self.keeps_pops and (traits & POPS or may_publish(traits)) and self.commands.has_tickets()
 
 
-cdef inline bint has_old_tickets(Dispatcher self) noexcept:
-    """Return whether the leader may know KEEP. A node that has just started does not know the version yet."""
-    return not 0 < self.commands.ingress.protocol_version < EFFECTS_MIN_VERSION
-
-
 cdef inline int add_ticket(Dispatcher self, Request* request) except -1:
     cdef PopTickets tickets = self.commands.tickets
     request.ticket = tickets.issue()
@@ -468,7 +463,7 @@ cdef Verdict try_blocking(
 ) except *:
     # If it will probably wait again, to try it first would only delay that.
     cdef bint is_alone = self.pipeline.stage == EMPTY and is_last and not self.finds_elements
-    if not is_alone and self.commands.has_protocol_9() and not self.commands.refusal(True) and not self.is_gone():
+    if not is_alone and not self.commands.refusal(True) and not self.is_gone():
         return send_command(self, command, arguments, nbytes, MIGHT_BLOCK)
     if self.pipeline.stage != EMPTY:
         return NOT_YET
@@ -485,7 +480,7 @@ cdef int add_stopped(Dispatcher self, Command command, Arguments arguments) exce
     cdef Pipeline pipeline = self.pipeline
     pipeline.move(STOPPED)
     pipeline.client, pipeline.writes = self.state.client, True
-    pipeline.label = self.state.label if self.commands.has_protocol_9() else None
+    pipeline.label = self.state.label
     self.state.wrote, self.state.used_db, self.finds_elements = True, True, False
     cdef RequestKind kind = MIGHT_BLOCK if command.find_timeout(arguments) else ORDINARY
     cdef Request* request = pipeline.add(kind, command.metric, self.state.client.db, self.stats.counts.now_us)
@@ -545,7 +540,7 @@ cdef Verdict open_queue(Dispatcher self) except *:
     if self.queue.is_open:
         return FOR_OWNER
     self.queue.is_open = True
-    self.queue.needs_session = self.state.fast_path != TRANSACTIONS or not self.commands.has_effects()
+    self.queue.needs_session = self.state.fast_path != TRANSACTIONS
     is_within_rate(self)            # to refuse it would change what the following commands mean
     answer(self, MULTI_METRIC, borrow(b"+OK\r\n"))
     return DISPATCHED

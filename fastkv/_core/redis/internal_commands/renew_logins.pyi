@@ -5,7 +5,6 @@ from fastkv._core.redis.context import Context
 
 RENEW_LOGINS: bytes
 LOGIN: Struct
-MAX_UNGROUPED_LOGINS: int
 
 def last_expiry_ms(records: Iterable[bytes]) -> int: ...
 def renew_logins(c: Context, arguments: list[bytes]) -> bool: ...

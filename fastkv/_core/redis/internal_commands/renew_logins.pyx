@@ -1,10 +1,10 @@
 """The internal command that records login tokens (`service/logins.py`). It is not in the command table.
 
-    RENEW_LOGINS now logins [group]     `now` is the cluster time in decimal, and `logins` is like a record
+    RENEW_LOGINS now logins group       `now` is the cluster time in decimal, and `logins` is like a record
 
 A record in the private key space has `16-byte digest | u64 expiry in cluster time` for each login, latest first. Each
-group, which is one byte, has its own record, so that a login does not rewrite all others. Before protocol version 11,
-there is only the record without a group.
+group, which is one byte, has its own record, so that a login does not rewrite all others. The record without a group
+is from before protocol version 11, and is deleted once its logins have expired.
 
 A group's record also has a marker for each password with tokens, in the same form as a login.
 """
@@ -17,8 +17,6 @@ from struct import Struct
 
 RENEW_LOGINS = b"logins:renew"
 LOGIN = Struct("<16sQ")
-MAX_UNGROUPED_LOGINS = 10_000
-"""Beyond this number, those that expire first are dropped."""
 
 
 def last_expiry_ms(records):
@@ -33,9 +31,9 @@ def renew_logins(Context c not None, list arguments not None):
     stored = c.workspace.read(LOGINS_KEY + group) or b""
     by_expiry = sorted([*LOGIN.iter_unpack(stored), *LOGIN.iter_unpack(arguments[2])], key=itemgetter(1))
     latest = {digest: expiry_ms for digest, expiry_ms in by_expiry if expiry_ms > now_ms}
-    kept = sorted(latest.items(), key=itemgetter(1), reverse=True)[:None if group else MAX_UNGROUPED_LOGINS]
+    kept = sorted(latest.items(), key=itemgetter(1), reverse=True)
     c.workspace.write(LOGINS_KEY + group, b"".join([LOGIN.pack(*login) for login in kept]))
-    if group and 0 < last_expiry_ms([c.workspace.read(LOGINS_KEY)]) <= now_ms:
+    if 0 < last_expiry_ms([c.workspace.read(LOGINS_KEY)]) <= now_ms:
         c.workspace.write(LOGINS_KEY, b"")
     c.reply.ok()
     return True

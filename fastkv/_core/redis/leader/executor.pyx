@@ -211,7 +211,6 @@ cdef class Executor:
         self.workspace.reset(now_ms, DELETE_EXPIRED)
         self.workspace.begin_request()
         self.engine.limiter.begin_entry()
-        self.engine.context.has_collections = True
         self.engine.reply.clear()
         self.may_restart = may_restart or self.workspace.in_flight != NO_ENTRIES
         table.blocking = blocking and not self.may_restart

@@ -18,7 +18,7 @@ from fastkv._core.state.changes.history cimport EVENT_HEADER_BYTES, Cause, Event
 
 
 cdef enum:
-    EDITS_MIN_VERSION = 11          # an older node could not read such changes in the files that it copies
+    EDITS_MIN_VERSION = 11          # older entries are applied as whole writes
     EDIT_FLAG_AT = 13               # in the change's header
     EDIT_HEADER_BYTES = RECORD_HEADER_BYTES + 8
     DIFFERENCE_HEADER_BYTES = 8

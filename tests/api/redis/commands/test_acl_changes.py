@@ -191,7 +191,3 @@ def test_rules_beyond_the_memory_of_a_request_are_sent_in_parts(secured: Served,
     for part in rules[:600], rules[600:]:
         assert alice("acl", "setuser", "carol", "on", "+@all", *part) == OK
     assert alice("acl getuser carol")[b"keys"].decode().split() == rules
-
-
-def test_an_older_cluster_changes_nothing(serve) -> None:
-    assert "until all nodes of the cluster are upgraded" in str(serve(version=10).connect()("acl setuser a on +@all"))

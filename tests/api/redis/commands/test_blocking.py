@@ -109,12 +109,6 @@ def test_an_element_is_returned_once_although_the_return_is_repeated(serve, monk
     assert (conn("LLEN q"), statuses, table.key_count - table.user_key_count) == (1, [], 0)
 
 
-def test_an_element_is_returned_to_a_cluster_that_is_not_upgraded(serve):
-    served = serve(version=8, server={"redis_pop_recovery": False})
-    pop_and_disconnect(served, served.connect("RPUSH q a b"), "BLPOP q 0")
-    assert served.connect()("LRANGE q 0 -1") == [b"a", b"b"]
-
-
 @pytest.mark.parametrize("pop", ["BLPOP q 0", "BLPOP none 0.01", "BLPOP q invalid"])
 def test_client_reply_skip_suppresses_one_reply(conn, pop):
     conn.send("RPUSH q a b", "CLIENT REPLY SKIP", pop, "BRPOP q 0")

@@ -86,20 +86,6 @@ def test_a_failed_first_select_leaves_no_database(served):
     assert used.answers(3)[::2] == [None, b"OK"], "as in Redis, it stays in its database"
 
 
-@pytest.mark.parametrize("command", ["SET k 1", "MSET k 1", "INCR k", "APPEND k 1", "FLUSHDB"])
-def test_an_older_cluster_refuses_writes_to_other_databases(share, command):
-    served = share(version=6)
-    client = served.connect()
-    client.send("SET k 0", "SELECT 1", command, "SELECT 0", "GET k")
-    _, selected, refused, _, kept = client.answers(5)
-    assert (selected, kept) == (b"OK", b"0")
-    assert "until all nodes of the cluster are upgraded" in str(refused)
-
-
-def test_flushall_works_in_an_older_cluster(share):
-    assert share(version=6).connect().replies("set k 1", "flushall", "dbsize") == [OK, OK, 0]
-
-
 def test_a_flush_in_batches_deletes_the_longest_keys(served, conn, monkeypatch):
     one = served.connect("select 1")
     store(conn, ["kept"])

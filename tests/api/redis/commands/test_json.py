@@ -49,11 +49,3 @@ def test_permissions_cover_every_key(secured):
     assert bob.replies("json.get app:k", "json.set app:w $ 2") == [b"1", OK]
     denied = "json.set app:k $ 2", "json.mget app:k secret .", "json.mset app:w $ 1 secret $ 2", "json.debug memory s"
     assert bob.replies(*denied) == ["NOPERM"] * 4
-
-
-def test_a_cluster_that_may_be_rolled_back_stores_no_documents(serve, conn):
-    conn("json.set k $ 1")
-    older = serve(version=10).connect()
-    for command in ("json.set", "k", "$", 1), ("json.merge", "k", "$", 1), ("restore", "k", 0, conn("dump k")):
-        assert "until all nodes" in str(older(*command))
-    assert older.replies("json.get k", "dbsize") == [None, 0]

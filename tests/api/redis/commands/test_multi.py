@@ -2,22 +2,15 @@
 
 import pytest
 
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.client import OK
 from tests.api.redis.conftest import LIMITS
 
 
-@pytest.fixture(params=[PROTOCOL_VERSION, 5], ids=["current", "older cluster"])
-def version(request):
-    return request.param
-
-
 @pytest.fixture
-def served(share, version):
-    return share(version=version, limits=LIMITS)
+def served(share):
+    return share(limits=LIMITS)
 
 
-@pytest.mark.parametrize("version", [PROTOCOL_VERSION])
 def test_commands_on_all_keys_run_in_the_transaction(conn):
     conn.replies("SET old 1", "MULTI", "FLUSHDB", "SET a 1", "KEYS *", "DBSIZE", "RANDOMKEY", "SCAN 0", "ECHO x")
     assert conn("EXEC") == [OK, OK, [b"a"], 1, b"a", [b"0", [b"a"]], b"x"]
@@ -39,8 +32,8 @@ def test_only_one_watcher_of_a_key_commits(served):
     assert sorted(results, key=lambda result: result is None) == [[1], *[None] * 7]
 
 
-def test_a_denied_command_discards_the_transaction(share, version):
-    served = share(version=version, auth={"enabled": True})
+def test_a_denied_command_discards_the_transaction(share):
+    served = share(auth={"enabled": True})
     producer = served.bob(write=["a"])
     assert producer.replies("MULTI", "SET a 1", "EXEC")[-1] == [OK]
     for denied in ("GET a", "SET b 1"):

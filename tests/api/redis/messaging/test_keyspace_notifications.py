@@ -80,13 +80,6 @@ def test_a_write_through_another_api_is_a_set(served, conn):
     assert subscriber.messages() == [b"set", b"expire", b"set"]
 
 
-def test_an_older_cluster_reports_set_and_del(serve):
-    served = serve(version=7)
-    subscriber = served.connect("subscribe __keyspace@0__:k")
-    served.connect("incr k", "del k")
-    assert subscriber.messages() == [b"set", b"del"]
-
-
 def test_a_watcher_sees_only_the_changes(served, conn):
     received: list[Events | Failure] = []
     request = Watch(b"", b"", after=served.machine.revision)

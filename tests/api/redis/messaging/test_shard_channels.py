@@ -88,13 +88,3 @@ def test_a_shard_channel_needs_the_permissions_of_the_ordinary_one(secured):
     assert bob("pubsub shardchannels") == [b"web:a"]
     assert bob("pubsub shardnumsub web:a secret") == [b"web:a", 1, b"secret", 0]
     assert bob("spublish web:a x") == 1
-
-
-def test_nothing_is_published_while_older_nodes_would_misdeliver_it(serve, monkeypatch):
-    served = serve(version=8)
-    conn, subscriber, sent = served.connect(), served.connect("ssubscribe a"), []
-    monkeypatch.setattr(served.service, "publish", lambda *arguments, **options: sent.append(arguments))
-    errors = [conn("spublish a x"), conn("eval", SCRIPT, "0", "a")]
-    errors.append(conn.replies("multi", "eval return 0", "spublish a x", "exec")[-1][1])
-    assert all("not supported until all nodes of the cluster are upgraded" in str(error) for error in errors)
-    assert (subscriber.output(), [each for each in sent if each[0] == b"a"]) == (b"", [])

@@ -98,9 +98,8 @@ def test_a_node_fetches_any_number_of_scripts(nodes):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", [10, 11])
-def test_a_restarted_node_flushes_although_it_knows_no_earlier_flush(tmp_path, version):
-    with running_cluster(tmp_path, settings={"cluster": {"protocol_version": version}}) as cluster:
+def test_a_restarted_node_flushes_although_it_knows_no_earlier_flush(tmp_path):
+    with running_cluster(tmp_path) as cluster:
         restarted, other = cluster.followers()
         for _ in range(2):
             sha = call(other, "SCRIPT LOAD", "return 5")
@@ -108,7 +107,5 @@ def test_a_restarted_node_flushes_although_it_knows_no_earlier_flush(tmp_path, v
             restarted.start()
             cluster.leader()
             eventually(lambda name=sha: call(restarted, "SCRIPT EXISTS", name) == [True])
-            if version == 10:       # it reaches only the nodes that have a link
-                eventually(lambda: not any(node.problems() for node in cluster))
             call(restarted, "SCRIPT FLUSH")
             assert [call(node, "SCRIPT EXISTS", sha) for node in cluster] == [[False]] * 3

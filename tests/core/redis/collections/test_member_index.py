@@ -4,7 +4,7 @@ import pytest
 
 from fastkv._core.redis.collections.collection import tree_count
 from tests.core.redis.differential import parse
-from tests.core.redis.local import LIMITS, LocalEngine
+from tests.core.redis.local import LocalEngine
 
 RECORD_HEADER_BYTES = 32
 
@@ -34,19 +34,6 @@ def test_a_sorted_set_gets_an_index_when_it_outgrows_a_leaf(length, most):
     assert (indexed(local), scores(local, members[:2])) == (1, [0, None])
     local("zrem", "z", members[0])
     assert (local.table.user_key_count, local.private_records) == (0, 1)       # the last collection ID
-
-
-@pytest.mark.parametrize("command", ["zunionstore c 1 z", "zrangestore c z 0 -1", "copy z c", "restore c 0"])
-def test_every_sorted_set_has_an_index_while_an_earlier_release_may_read_it(command):
-    local = LocalEngine()
-    local.table.set_limits(LIMITS, is_agreed=False)
-    add(local, "ab")
-    local(*command.split(), *[parse(local("dump z")).value] * command.startswith("restore"))
-    assert (indexed(local), indexed(local, b"c")) == (2, 2)
-
-    local.set_limits()
-    local.multi("zadd c 5 a 6 c", "zrem c b")
-    assert (indexed(local, b"c"), scores(local, "abc", b"c")) == (2, [5, None, 6])
 
 
 def test_a_failed_command_leaves_no_index():

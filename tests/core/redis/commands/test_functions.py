@@ -9,7 +9,7 @@ from fastkv._core.frontend.acl import Grants
 from fastkv.service.principal import Caller
 from tests.api.redis.real_redis import both_installed, redis_7_0
 from tests.core.redis.differential import DATABASES, Comparison, Parsed, kind_only, parse
-from tests.core.redis.local import LIMITS, LocalEngine
+from tests.core.redis.local import LocalEngine
 from tests.seeds import seeds
 
 OK = b"+OK\r\n"
@@ -112,19 +112,15 @@ def test_only_a_user_of_all_keys_changes_functions():
     assert b"permission" in redis("fcall count 1 other", caller=web)
 
 
-def test_the_libraries_are_limited_and_need_an_upgraded_cluster():
+def test_the_libraries_are_limited():
     redis = LocalEngine(memory_bytes=64 << 20)
     replies = [redis("function", "load", library(name, name, before=" " * (6 << 20))) for name in "abc"]
     assert [b"delete some" in reply for reply in replies] == [False, False, True]
-    redis.table.set_limits(LIMITS, is_agreed=False)
-    assert b"until all nodes of the cluster are upgraded" in redis("function", "load", library())
 
 
 @pytest.mark.parametrize("owner", ["library", "function"])
-@pytest.mark.parametrize(("version", "limit"), [(10, 1024), (11, MAX_KEY_BYTES - 1)])
-def test_a_name_may_be_as_long_as_its_key_allows(owner, version, limit):
-    redis = LocalEngine()
-    redis.table.set_limits(LIMITS, version=version)
+def test_a_name_may_be_as_long_as_its_key_allows(owner):
+    redis, limit = LocalEngine(), MAX_KEY_BYTES - 1
 
     def load(length):
         return redis("function", "load", library(**{"name" if owner == "library" else "function": "n" * length}))

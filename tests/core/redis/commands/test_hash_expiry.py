@@ -9,7 +9,7 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from tests.api.redis.real_redis import REDIS_8, RealRedis, installed
 from tests.core.redis.differential import DATABASES, Comparison, events_in, parse, unordered, unordered_pairs
-from tests.core.redis.local import LIMITS, LaggingEngine, LocalEngine, single_entry
+from tests.core.redis.local import LaggingEngine, LocalEngine, single_entry
 from tests.seeds import seeds
 
 FIELDS = ["a", "b", "c", "d", "long" * 100]
@@ -77,12 +77,6 @@ def test_the_timer_follows_the_key(redis):
     redis.run()
     assert redis.table.key_count == 1
     assert values(redis("hgetall restored")) == [b"b", b"2"]
-
-
-def test_an_older_cluster_refuses_deadlines(redis):
-    redis.table.set_limits(LIMITS, is_agreed=False)
-    assert b"until all nodes of the cluster are upgraded" in redis("hsetex new ex 5 fields 1 f v")
-    assert redis("exists new") == b":0\r\n"
 
 
 @pytest.mark.parametrize("seed", seeds(20))

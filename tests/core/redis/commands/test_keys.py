@@ -10,7 +10,7 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.service.principal import Caller
 from tests.core.redis.differential import installed, kind_only, parse, unordered
 from tests.core.redis.key_commands import KEYS, TIMES, expiry_command, other_type
-from tests.core.redis.local import LIMITS, LocalEngine, words
+from tests.core.redis.local import LocalEngine, words
 from tests.core.tables import batch_of
 from tests.core.transactions import lease
 from tests.seeds import seeds
@@ -281,24 +281,6 @@ def test_time_and_watch_report_the_cluster_time_and_revision():
 
 
 # -- limits ------------------------------------------------------------------------------------------------------------
-
-
-def test_during_an_upgrade_a_command_changes_up_to_25000_keys_and_is_otherwise_refused_as_a_whole():
-    redis = LocalEngine()
-    redis.table.set_limits(LIMITS, is_agreed=False)
-    keys = [b"%d" % number for number in range(MAX_KEYS_PER_ENTRY + 1)]
-    pairs = [word for key in keys for word in (key, b"v")]
-    refusal = b"-ERR a request cannot change more than 25000 keys until all nodes of the cluster are upgraded"
-    assert redis("mset", *pairs).startswith(refusal)
-    assert redis.table.user_key_count == 0
-    assert redis("mset", *pairs[2:]) == OK
-    redis("set 0 v", db=1)
-    assert redis.multi("flushall").startswith(refusal)
-    redis("set 0 v")
-    assert redis("del", *keys).startswith(refusal)
-    assert redis("mget", *keys) == b"*25001\r\n" + b"$1\r\nv\r\n" * 25_001
-    assert redis("del", *keys[1:]) == b":25000\r\n"
-    assert redis.table.user_key_count == 2
 
 
 def test_mget_of_cold_keys_waits_for_the_disk_once_and_looks_each_key_up_twice():
