@@ -13,13 +13,13 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import BackupExists, BadBackup
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.lmdb.format import KIND, OLD_FORMAT, format_for
+from fastkv.storage.lmdb.format import KIND
 from fastkv.support.file_kinds import HEAD_BYTES, STORE, identify
 
 MAGIC = b"fkvback1"
 VERSION = 2
-"""The same layout as OLD_VERSION. It marks a store of format 4, which 0.2.0 would otherwise report as corrupt."""
 OLD_VERSION = 1
+"""Only read. It has the same layout, with a store of an older format."""
 TRAILER_BYTES = 4096
 DIGEST_BYTES = 32
 """A backup saved by an etcd client also ends with a SHA-256 digest, which that client requires and fastkv ignores."""
@@ -70,7 +70,7 @@ class Backup:
     """In UTC, by the clock of the client that requested the backup."""
     time_lag_ms: int = 0
     """The most that the cluster's time lagged the wall clock; 0 if unknown."""
-    version: int = OLD_VERSION
+    version: int = VERSION
     """The format of the file."""
 
     @property
@@ -165,7 +165,6 @@ def describe_state(
     return Backup(
         cluster, node, meta.applied_index, meta.applied_term, meta.revision, keys,
         f"{meta.state_hash:016x}", info.nbytes, f"{checksum:016x}", info.kind, made_at, info.time_lag_ms,
-        OLD_VERSION if format_for(meta, is_extended=False) == OLD_FORMAT else VERSION,
     )  # fmt: skip
 
 

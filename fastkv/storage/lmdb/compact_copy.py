@@ -51,7 +51,6 @@ class CompactCopy:
     def __init__(self, store: Path) -> None:
         self._store, self._directory = store, directory_for(store)
         self._environment: lmdb.Environment | None = None
-        self._extended: lmdb._Database | None = None
         self.position: bytes | None = b""
         """The key at which copying continues, or None once the copy is complete."""
         self.is_verified = False
@@ -82,7 +81,7 @@ class CompactCopy:
             transaction.put(META_KEY, encode_meta(StoreMeta()))
         self._checksums = StoreChecksums.compute(self._directory / DATA_FILE)
 
-    def extend(self, items: Iterable[tuple[bytes, bytes]], meta: StoreMeta, *, is_extended: bool) -> None:
+    def extend(self, items: Iterable[tuple[bytes, bytes]], meta: StoreMeta) -> None:
         """Copy the next chunk of `items`, which are the store's keys from `position` on."""
         position = None
 
@@ -96,27 +95,25 @@ class CompactCopy:
                 nbytes += KEY_BYTES + len(key) + len(record)
                 yield key, record
 
-        self._write(Changes(chunk, urgent=lambda: False), meta, is_extended)
+        self._write(Changes(chunk, urgent=lambda: False), meta)
         self.position = position
 
-    def follow(self, changes: Changes, meta: StoreMeta, *, is_extended: bool) -> None:
+    def follow(self, changes: Changes, meta: StoreMeta) -> None:
         """Write what a checkpoint has changed in the part that is already copied."""
         position = self.position
         copied = partial(takewhile, lambda item: position is None or item[0] < position)
-        self._write(Changes(lambda: copied(changes.data()), changes.system_records, changes.urgent), meta, is_extended)
+        self._write(Changes(lambda: copied(changes.data()), changes.system_records, changes.urgent), meta)
 
-    def _write(self, changes: Changes, meta: StoreMeta, is_extended: bool) -> None:
+    def _write(self, changes: Changes, meta: StoreMeta) -> None:
         environment = self._environment
         assert environment is not None
         with environment.begin(write=True) as transaction:
             open_extended = partial(environment.open_db, EXTENDED_TREE, txn=transaction)
-            if is_extended and self._extended is None:
-                self._extended = open_extended()
             keys = KeyWriter(transaction, self._data, open_extended)
             write_in_batches(keys.write, changes.data(), changes.urgent)
             with transaction.cursor(self._system_records) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), changes.urgent)
-            transaction.put(META_KEY, encode_meta(meta, is_extended=is_extended), db=self._meta)
+            transaction.put(META_KEY, encode_meta(meta), db=self._meta)
         with self._checksums.file.open("rb") as file:
             self._checksums.follow_commit(file.fileno())
             sync_file(file.fileno())

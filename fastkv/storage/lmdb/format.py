@@ -1,6 +1,5 @@
 """The layout of an LMDB store: file and database names, the identity record and the meta record."""
 
-import re
 import struct
 from pathlib import Path
 
@@ -15,11 +14,9 @@ KIND = "lmdb-0.9"
 FORMAT = 4
 """Extends OLD_FORMAT with the `extended` tree, typed records, lease owners and key counts."""
 OLD_FORMAT = 3
-"""A store keeps this format while its cluster can be rolled back to a release that reads no other."""
+"""Only read: the first checkpoint marks such a store as FORMAT."""
 UNCHECKED_FORMAT = 2
 """The same as OLD_FORMAT, but without a checksum."""
-FORMAT_MIN_VERSION = 6
-"""The first protocol version whose state may need FORMAT."""
 META_KEY = b"meta"
 IDENTITY_KEY = b"identity"
 KEY_COUNTS_KEY = b"K"
@@ -51,20 +48,14 @@ def count_user_keys(meta: StoreMeta, key_counts: bytes | None) -> int:
     return meta.key_count - (int(count) if db == _PRIVATE_DB else 0)
 
 
-def format_for(meta: StoreMeta, *, is_extended: bool) -> int:
-    """Return the oldest format that can hold the state. `is_extended` is whether the `extended` tree exists."""
-    version = re.search(rb'"version":(\d+)', meta.membership)      # see `Membership.encode`
-    return FORMAT if is_extended or (version and int(version[1]) >= FORMAT_MIN_VERSION) else OLD_FORMAT
-
-
-def encode_meta(meta: StoreMeta, *, is_extended: bool = False) -> bytes:
+def encode_meta(meta: StoreMeta) -> bytes:
     """Encode the meta record.
 
     `u32 format | u32 m | u64 applied index | u64 applied term | u64 revision | u64 key count | u64 state hash |
     m bytes of membership | u64 xxh3 of the preceding bytes`
     """
     header = _META.pack(
-        format_for(meta, is_extended=is_extended),
+        FORMAT,
         len(meta.membership),
         meta.applied_index,
         meta.applied_term,

@@ -1,8 +1,7 @@
 """Presents the store's two trees of keys as one sorted map of internal keys.
 
 The `data` tree holds the short keys, those of database 0 with at most 511 bytes, exactly as in every earlier format.
-The `extended` tree holds all others. It is created when the first such key is written, so until then an earlier release
-can still open the store.
+The `extended` tree holds all others. It is created when the first such key is written.
 """
 
 import heapq

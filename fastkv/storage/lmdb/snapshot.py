@@ -40,7 +40,6 @@ from fastkv.storage.lmdb.checksums import StoreChecksums
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
-    EXTENDED_TREE,
     IDENTITY_KEY,
     KEY_COUNTS_KEY,
     LOCK_FILE,
@@ -302,11 +301,9 @@ def _set_identity(directory: Path, identity: bytes) -> None:
 def set_meta(directory: Path, meta: StoreMeta, identity: bytes) -> None:
     """Write the meta and identity records of a store that is not open elsewhere. Raises lmdb.Error or OSError."""
     with lmdb.open(str(directory), max_dbs=NAMED_DATABASES, map_size=_map_bytes(directory), lock=False) as environment:
-        with environment.begin() as transaction:
-            is_extended = transaction.get(EXTENDED_TREE) is not None
         meta_db = environment.open_db(b"meta", create=False)
         with environment.begin(db=meta_db, write=True) as transaction:
-            transaction.put(META_KEY, encode_meta(meta, is_extended=is_extended))
+            transaction.put(META_KEY, encode_meta(meta))
             transaction.put(IDENTITY_KEY, identity)
 
 

@@ -419,7 +419,7 @@ class LmdbStore:
                 if (copy := self._copy) is not None:        # the checkpoint needs the space more
                     copy.fail(failure)
             if error is None and (copy := self._copy) is not None and copy.has_begun:
-                self._write_copy(copy, partial(copy.follow, changes, meta, is_extended=self._extended is not None))
+                self._write_copy(copy, partial(copy.follow, changes, meta))
         self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
 
     def _commit_again(self, meta: StoreMeta) -> None:
@@ -472,7 +472,7 @@ class LmdbStore:
             write_in_batches(reading_first(keys.write, self.get), changes.data(), urgent, flush)
             with transaction.cursor(self._sessions_db) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
-            transaction.put(META_KEY, encode_meta(meta, is_extended=extended is not None), db=self._meta_db)
+            transaction.put(META_KEY, encode_meta(meta), db=self._meta_db)
             self.last_sync_s = commit(transaction, self._fd, self._throttle, urgent, follow_commit)
             self._extended = extended       # only now: an aborted transaction closes a tree that it created
             self._written_meta = meta
@@ -556,12 +556,12 @@ class LmdbStore:
             self._jobs.put(partial(self._continue_copy, copy))
 
     def _copy_chunk(self, copy: CompactCopy) -> None:
-        meta, is_extended = self._written_meta, self._extended is not None
+        meta = self._written_meta
         trees = self._written_trees()
         if not copy.has_begun:
             copy.begin(encode_identity(self._cluster, self._node_id), max(self._wanted_map_bytes, 2 * self.used_bytes))
-            copy.follow(Changes(tuple, trees.system.entries), meta, is_extended=is_extended)
-        copy.extend(trees.range(copy.position or b"", b""), meta, is_extended=is_extended)
+            copy.follow(Changes(tuple, trees.system.entries), meta)
+        copy.extend(trees.range(copy.position or b"", b""), meta)
 
     def _write_copy(self, copy: CompactCopy, write: Callable[[], object]) -> None:
         try:

@@ -43,9 +43,8 @@ def merge_changes(connection: psycopg.Connection, tables: Tables, changes: Chang
         elif fits_kv:
             plain.delete((row.key,), len(row.key))
         if record is not None and not belongs_in_kv:
-            tables.extend()
             extended.put((db, key_hash(key), key_type, *row), characters)
-        elif may_be_typed or (tables.is_extended and not fits_kv):
+        elif may_be_typed or not fits_kv:
             extended.delete((db, key_hash(key)), 0)
 
     for written, deleted in throttled_batches(changes.data(), changes.urgent):
@@ -70,7 +69,7 @@ def merge_state(connection: psycopg.Connection, tables: Tables, records: Items, 
             state.put((HEX_PREFIX + key.hex(), HEX_PREFIX + record.hex()), 2 * (len(key) + len(record)))
     state.flush()
     if change_ms := tables.read_offset_ms() - offset_ms:
-        for table in ("kv", "kv_extended") if tables.is_extended else ("kv",):
+        for table in "kv", "kv_extended":
             connection.execute(f"UPDATE {table} SET ends_at = {_shift_ends_at(change_ms)} WHERE ends_at IS NOT NULL")
 
 

@@ -17,7 +17,6 @@ import psycopg
 from fastkv.config import PostgresSettings
 from fastkv.errors import ConfigError, DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
-from fastkv.storage.lmdb.format import OLD_FORMAT, format_for
 from fastkv.storage.postgres import writer_lease
 from fastkv.storage.postgres.connection import connect, is_rejection, time_limit, transaction, translate_errors
 from fastkv.storage.postgres.merge import merge_changes, merge_state
@@ -95,8 +94,7 @@ class PostgresMirror:
             action = self._claim(tables, about, meta)
             if action is RowAction.WAIT:
                 return
-            if format_for(meta, is_extended=False) > OLD_FORMAT:      # the cluster can no longer be rolled back
-                tables.extend()
+            tables.extend()
             stored = about.meta if about is not None and action is RowAction.UPDATE else None
             if stored is None or stored.applied_index < before.applied_index:
                 self._log_rewrite(about, tables, before, meta)

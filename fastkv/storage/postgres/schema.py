@@ -6,7 +6,7 @@ records in the node's own encoding. `writer` has the lease of the running node. 
 only writer.
 
 The tables change in one of two ways. A migration raises the number in `format`, so older releases refuse the schema; it
-runs only once the cluster cannot be rolled back. An addition, in `prepare`, is something that older releases can
+must wait until the cluster cannot be rolled back. An addition, in `prepare`, is something that older releases can
 ignore. It keeps the number, and so permits a rollback.
 """
 

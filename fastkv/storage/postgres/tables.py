@@ -55,7 +55,7 @@ class Tables:
         return "TRUNCATE " + ", ".join(f"{schema}.{table}" for table in ("about", *self.data_tables))
 
     def extend(self) -> None:
-        """Add `kv_extended` if it is missing. Releases that do not know it then refuse the schema."""
+        """Add `kv_extended` if it is missing. Call this before any write."""
         if not self.is_extended:
             migrate(self._connection, self.schema, EXTENDED_FORMAT)
             add_views(self._connection, self.schema)
@@ -80,7 +80,7 @@ class Tables:
 
     def has_extended_rows_in_db0(self) -> bool:
         """Return whether `kv_extended` has any key of database 0."""
-        return self.is_extended and self._connection.execute("SELECT min(db) FROM kv_extended").fetchone() == (0,)
+        return self._connection.execute("SELECT min(db) FROM kv_extended").fetchone() == (0,)
 
     def count_user_keys(self, meta: StoreMeta) -> int:
         """Return the number of keys in `meta`, without the private records."""

@@ -14,7 +14,7 @@ LEASE_S = 45
 
 
 def advisory_lock_key(schema: str) -> int:
-    """Return the key of a schema's advisory lock. Release 0.2.0 holds this lock for its whole session."""
+    """Return the key of a schema's advisory lock."""
     return xxh3_64_intdigest(f"fastkv {schema}".encode()) - (1 << 63)
 
 

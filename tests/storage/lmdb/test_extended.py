@@ -9,9 +9,8 @@ from fastkv._core.codes import MAX_KEY_BYTES, PRIVATE_DB
 from fastkv._core.internal_key import internal_key, internal_range
 from fastkv._core.state.store.store_lookup import Span
 from fastkv.kv.store import StoreMeta
-from fastkv.raft import Membership
 from fastkv.storage.lmdb.extended import CHUNK_BYTES
-from fastkv.storage.lmdb.format import DATA_FILE, EXTENDED_TREE, FORMAT, OLD_FORMAT
+from fastkv.storage.lmdb.format import DATA_FILE, EXTENDED_TREE, FORMAT
 from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
 from tests.storage.extended_keys import LONG, record, stored_format
 from tests.storage.stores import MAP_BYTES, OpenStore
@@ -72,22 +71,14 @@ def test_deleting_all_keys_leaves_no_link(tmp_path):
     assert edit_trie(tmp_path, lambda transaction: list(transaction.cursor())) == []
 
 
-def test_the_format_is_extended_only_when_the_state_needs_it(tmp_path):
+def test_a_view_from_before_the_first_extended_key_lacks_it(tmp_path):
     with OpenStore(tmp_path) as opened:
         opened.write({b"k" * 511: record(), internal_key(0, b"\xff" * 511): record()}, 1)
-        assert stored_format(tmp_path) == OLD_FORMAT
         before = opened.store.view()
         opened.write({internal_key(1, b"k"): record()}, 2)
         assert stored_format(tmp_path) == FORMAT
         assert len(list(before.range(b"", b"", False))) == 2
         before.close()
-
-
-@pytest.mark.parametrize(("version", "expected"), [(5, OLD_FORMAT), (6, FORMAT)])
-def test_the_format_follows_the_cluster_version(tmp_path, version, expected):
-    with OpenStore(tmp_path) as opened:
-        assert opened.checkpoint({}, StoreMeta(1, 1, membership=Membership(version=version).encode())) is None
-    assert stored_format(tmp_path) == expected
 
 
 def test_a_failed_first_checkpoint_of_long_keys_can_be_retried(tmp_path):

@@ -10,8 +10,7 @@ import pytest
 
 from fastkv._core.internal_key import internal_key
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.storage.lmdb.format import FORMAT, OLD_FORMAT
-from tests.storage.extended_keys import CHANGES, record, stored_format
+from tests.storage.extended_keys import CHANGES, record
 from tests.storage.stores import Items, OpenStore
 
 BEFORE: Items = {b"kept": record(b"1"), internal_key(0, b"\xffkept"): record(b"2")}
@@ -38,7 +37,6 @@ def check_and_finish(path: Path, *, committed: bool) -> None:
     with OpenStore(path) as opened:         # verifies the file
         assert opened.contents() == (BEFORE | CHANGES if committed else BEFORE)
         assert opened.store.meta.applied_index == 1 + committed
-        assert stored_format(path) == (FORMAT if committed else OLD_FORMAT)
         opened.write(CHANGES, 3)
     with OpenStore(path) as opened:
         assert opened.contents() == BEFORE | CHANGES

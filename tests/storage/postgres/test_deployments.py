@@ -108,7 +108,7 @@ def test_a_copy_of_a_running_node_cannot_write(server: Server) -> None:
     assert sorted(rows(server, "node_1")) == ["a", "b", "c", "d"]
 
 
-def test_the_session_lock_of_the_previous_release_is_respected(server: Server) -> None:
+def test_a_lock_that_another_session_holds_is_respected(server: Server) -> None:
     with server.connect() as old, closing(opened(server, "node_1")) as mirror:
         old.execute("SELECT pg_advisory_lock(%s)", (advisory_lock_key("node_1"),))
         with pytest.raises(StoreUnavailable, match="in use by another node"):
@@ -124,16 +124,14 @@ def test_all_tables_can_be_published(server: Server) -> None:
         assert mirror.discard()
 
 
-def test_tables_of_the_previous_release_are_upgraded_in_place(server: Server) -> None:
+def test_tables_of_the_first_format_are_upgraded_in_place(server: Server) -> None:
     server.execute(SCHEMA_1.read_text())
     server.execute("CREATE VIEW node_1.mine AS SELECT key FROM node_1.kv; CREATE PUBLICATION everything FOR ALL TABLES")
     ((cluster, disk, index),) = server.ask("SELECT cluster, disk, applied_index FROM node_1.about")
     with closing(PostgresMirror(settings(server, "node_1"), cluster=cluster, node_id="node-1", disk=int(disk))) as new:
         write(new, index, index + 1, {b"new": record(9)})
     assert {("plain",), ("new",)} < set(server.ask("SELECT key FROM node_1.mine"))
-    # After a rollback, that release checks the number and replaces the row like this.
-    assert server.ask("SELECT number FROM node_1.format") == [(1,)]
-    server.execute("DELETE FROM node_1.about; INSERT INTO node_1.about VALUES ('c', 'n', 1, 2, 3, 4, 5, 6, '')")
+    assert server.ask("SELECT number FROM node_1.format") == [(2,)]
 
 
 def test_duplicate_rows_are_reported_instead_of_a_failed_upgrade(server: Server) -> None:

@@ -128,13 +128,12 @@ def test_keys_change_their_type_and_are_deleted_independently(server: Server) ->
 
 
 @pytest.mark.needs(PGBOUNCER)
-def test_the_migration_waits_for_the_protocol_version_and_leaves_kv_alone(server: Server) -> None:
+def test_the_migration_is_part_of_the_first_checkpoint_and_leaves_kv_alone(server: Server) -> None:
     server.execute(SCHEMA_1.read_text())
     server.execute("CREATE VIEW node_1.mine AS SELECT key, value FROM node_1.kv GROUP BY key")
     server.execute("CREATE PUBLICATION everything FOR ALL TABLES")
     ((cluster, disk, index),) = server.ask("SELECT cluster, disk, applied_index FROM node_1.about")
-    old = StoreMeta(index + 1, membership=at_version(5)[1])
-    new = StoreMeta(index + 2, membership=at_version(6)[1])
+    old, new = StoreMeta(index), StoreMeta(index + 1)
     unchanged = "SELECT pg_relation_filenode('node_1.kv'), pg_relation_filenode('node_1.kv_pkey'), * FROM node_1.mine"
     before = sorted(server.ask(unchanged))
     migrated = "SELECT number, to_regclass('node_1.kv_extended') IS NOT NULL FROM node_1.format"
@@ -142,7 +141,6 @@ def test_the_migration_waits_for_the_protocol_version_and_leaves_kv_alone(server
         reader.execute("SELECT FROM node_1.mine")       # its lock would block any change to the table's definition
         where = replace(settings(server, "node_1"), port=port)
         with closing(PostgresMirror(where, cluster=cluster, node_id="node-1", disk=int(disk))) as mirror:
-            mirror.write(StoreMeta(index), NOTHING, NOTHING, old)
             with pytest.raises(ValueError, match="record must be at least"):
                 mirror.write(old, NOTHING, Changes(lambda: [(b"k", b"no record")]), new)
             assert server.ask(migrated) == [(1, False)]
