@@ -179,7 +179,7 @@ def _with_implied_channels(ranges: tuple[Range, ...]) -> tuple[Range, ...]:
 
 
 def encode_user(user: User) -> dict[str, Any]:
-    """Return a user's JSON object. The first password is where a node of 0.5 expects the only one."""
+    """Return a user's JSON object. The first password has its own field, as in the documents of 0.5."""
     first, *others = user.passwords or ("",)
     more = {"more_passwords": others} if others else {}
     return {"password": first, "roles": user.roles, **more}
@@ -303,7 +303,7 @@ def _apply_one(document: AuthDocument, request: Mapping[str, Any]) -> None:
 
 
 def _change_passwords(document: AuthDocument, request: Mapping[str, Any]) -> User:
-    """Add or remove one password, or remove all. These are not fields of `set`, which an older node would ignore."""
+    """Add or remove one password, or remove all."""
     if len(request.keys() & {"set", "add", "remove"}) > 1 or request.get("add", "password") != "password":
         raise ValueError('"add" must be "password", and cannot be combined with "set" or "remove"')
     name = _string_field(request, "name")
@@ -374,7 +374,7 @@ def _build_token(document: AuthDocument, name: str, request: Mapping[str, Any]) 
 
 
 def _ranges_field(request: Mapping[str, Any], name: str) -> tuple[Range, ...]:
-    """Parse a list of patterns. A database is part of an item, because an older leader would ignore a new field."""
+    """Parse a list of patterns. A database is part of an item."""
     invalid = f'"{name}" must be a list of strings, or of objects such as {{"keys": "app/*", "db": 1}}'
     items = request.get(name, [])
     if not isinstance(items, list):

@@ -204,10 +204,10 @@ class PeerStatus:
     """The members' disk IDs in the membership that the peer has applied."""
     has_space: bool
     """Whether the peer's disk has room for more data."""
-    protocol: int = 1
+    protocol: int = PROTOCOL_VERSION
     """The newest protocol version that the peer supports."""
     release: str = ""
-    """The peer's fastkv version; empty if it sends none."""
+    """The peer's fastkv version."""
     report: dict[str, Any] = field(default_factory=dict)
     """The unvalidated report of the peer's server; see `fastkv.server.overview`."""
     time: tuple[int, int] | None = None
@@ -215,7 +215,6 @@ class PeerStatus:
     reached: dict[str, str] = field(default_factory=dict)
     """The address of each node to which the peer has a link."""
     clocks: ClockReading | None = None
-    """None if the peer runs an older release."""
     disk_state: int = 0
     """The peer's `DiskState`."""
     is_mostly_store: bool = False
@@ -225,7 +224,7 @@ class PeerStatus:
     has_long_work: bool = False
     """Whether the peer is making progress with a long request; see `long_work`."""
     limits: tuple[int, ...] = ()
-    """The `RequestLimits` of the peer's settings; empty if it runs an older release."""
+    """The `RequestLimits` of the peer's settings."""
     catching_up: dict[str, int] = field(default_factory=dict)
     """For each member that is catching up, how many milliseconds it may yet be silent; see `catch_up`."""
     snapshot_attempts: int = 0

@@ -6,11 +6,9 @@ The peers and their addresses change with the membership.
 
 A link has two connections. The second carries Raft's urgent messages (`raft.messages.URGENT`) and the statuses, so that
 they never queue behind megabytes of entries in any buffer of either machine. The link is up once the first connection
-is up, and down once either breaks. A peer whose release does not support the second connection rejects it, and receives
-everything on the first. `busy_signal` adds a third connection, on which the link does not depend.
+is up, and down once either breaks. `busy_signal` adds a third connection, on which the link does not depend.
 
 A link starts with the newest protocol version that this node supports, and the peer selects the newest common version.
-A peer that does not support version ranges rejects that HELLO, and is dialled again with version 1.
 
 Each link is pinged once a second on the heartbeat connection, so the round-trip time is the delay that a heartbeat
 sees. Raft does not use it. Commands about Redis clients skip a peer whose ping is overdue.
@@ -603,7 +601,7 @@ class PeerLinks:
         return self._encryption is None or self._encryption.is_node(link.secured, name)
 
     async def _open_urgent_connection(self, name: str, link: PeerLink) -> None:
-        """Open a link's second connection to the same address. If the peer rejects it, use only the first."""
+        """Open a link's second connection to the same address. If that fails, close the link."""
         hello = self._hello(URGENT_PEER_ROLE, link.version)
         try:
             second = await self._dialer.connect(
@@ -621,7 +619,7 @@ class PeerLinks:
             link.join(second)
             if self._busy_interval_ms:
                 self._start_busy_signal(name, link, hello)
-        elif second.refusal is None:
+        else:
             link.abort()
 
     def _start_busy_signal(self, name: str, link: PeerLink, hello: bytes) -> None:

@@ -14,7 +14,7 @@ from fastkv.node import NodeStatus
 
 
 def report(config: NodeConfig) -> dict[str, Any]:
-    """Return what the peers need to announce this node. Defaults are omitted, as by older releases."""
+    """Return what the peers need to announce this node. Defaults are omitted."""
     server = config.server
     own = config.cluster.nodes[config.node_id]
 

@@ -15,7 +15,7 @@ class CommandRequest(NamedTuple):
     watches: Watches | None = None
     """The keys that must not have changed."""
     label: bytes | None = None
-    """Names the client in the slow log. Needs protocol version 9."""
+    """Names the client in the slow log."""
     tracking: tuple[int, int] = (0, 0)
     """The client ID and the `ClientFlag`s for its footprint."""
     no_touch: bool = False

@@ -92,7 +92,7 @@ class Hello:
 class HelloReply:
     """The response to HELLO. `leader_id` and `leader_address` are empty if the server knows of no leader.
 
-    `version` is the negotiated version. `newest` is the server's newest version, or 0 if it supports only version 1.
+    `version` is the negotiated version. `newest` is the server's newest version.
     `disk` is the ID of the server's data directory, or 0 in a response to a client.
     """
 

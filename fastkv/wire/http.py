@@ -13,7 +13,7 @@ from fastkv.wire.shards import Ask
 from fastkv.wire.watches import CANCEL
 
 WATCH_HTTP = 32
-"""The flag of WATCH that selects these layouts. Release 0.5 rejects it, and `Ask.HTTP`, with INVALID_REQUEST."""
+"""The flag of WATCH that selects these layouts."""
 
 _REQUEST = struct.Struct("<BIIIIII")
 _PART = struct.Struct("<BIIII")

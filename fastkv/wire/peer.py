@@ -28,7 +28,7 @@ REFERENCE_HEADER: Final = struct.Struct("<QQ")
 
 # The codes of a RELAY frame.
 RELAY_TO: Final = 0
-"""An APPEND from a leader of protocol version 11. It names the other receivers."""
+"""An APPEND from the leader. It names the other receivers."""
 RELAY_FROM: Final = 1
 """An APPEND that was passed on. It names the leader."""
 RELAY_REFERENCE: Final = 2

@@ -244,7 +244,7 @@ def scan_request(request: Range) -> ScanRequest:
 def encode_txn(txn: Txn, enclosing_db: int = 0, *, nested: bool = False) -> Incremental[bytes]:
     """Return the argument of TXN, yielding after each comparison and step.
 
-    The transaction's own database is never named in a step, because naming one requires protocol version 7.
+    The transaction's own database is never named in a step.
     """
     db = enclosing_db if txn.db is None else txn.db
     compares = [compare._replace(db=None) if compare.db == db else compare for compare in txn.compares]

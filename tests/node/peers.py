@@ -15,11 +15,12 @@ from tests.node.conftest import Bench
 
 STATUS: dict[str, Any] = {
     "role": 0, "term": 1, "commit": 0, "applied": 0, "leader": "", "raft": "", "http": "", "hashes": [], "disks": {},
+    "room": True, "disk_state": 0, "protocol": 11, "release": "", "report": {},
 }  # fmt: skip
 
 
 def receive_status(bench: Bench, node_id: str, **said: object) -> None:
-    """A node tells what it is; one of the former release says nothing of versions."""
+    """A node tells what it is. Unless it names another version, it keeps its cluster at 11."""
     handle_frame(bench.node, node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
 
 

@@ -22,7 +22,7 @@ HEARTBEAT_FRAME = encode_message(Message(HEARTBEAT, "a", "b", 1))
 class Peer:
     """A node that accepts links; or refuses them, with `status`.
 
-    It knows second connections, unless `knows_second` is false.
+    It accepts second connections, unless `accepts_second` is false.
     """
 
     def __init__(self, status: int = Status.OK, reply: bytes = REPLY) -> None:
@@ -32,7 +32,7 @@ class Peer:
         """The versions of the HELLOs that came, but for those of second connections."""
         self.heard: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
         self.writers: list[asyncio.StreamWriter] = []
-        self.knows_second = True
+        self.accepts_second = True
         self.second: list[asyncio.StreamWriter] = []
         """Second connections, accepted or not."""
         self.heard_on_second: list[int] = []
@@ -65,7 +65,7 @@ class Peer:
 
     def judge(self, hello: Hello) -> int:
         if hello.role == URGENT_PEER_ROLE:
-            return Status.OK if self.knows_second else Status.INVALID_REQUEST
+            return Status.OK if self.accepts_second else Status.INVALID_REQUEST
         self.dialled.append(hello.version)
         return self.status
 

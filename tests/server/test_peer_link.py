@@ -114,20 +114,13 @@ def test_droppable_frames_do_not_pile_up_for_a_peer_that_does_not_read() -> None
     run(scenario)
 
 
-def test_a_peer_that_knows_no_second_connection_gets_everything_on_the_first() -> None:
+def test_a_link_whose_second_connection_is_refused_is_dialled_again() -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
-        peer.knows_second = False
+        peer.accepts_second = False
         links = events.links(await peer.start())
         links.start()
-        assert await events.next() == "b linked"
-        while not peer.second or not peer.second[0].is_closing():
-            links.send("b", HEARTBEAT_FRAME)
-            links.flush()
-            await peer.heard.get()
-        assert links.linked("b")
-        assert not peer.heard_on_second
-        assert len(peer.second) == 1
+        assert [await events.next() for _ in range(3)] == ["b linked", "b lost", "b linked"]
         await links.close()
         peer.server.close()
 

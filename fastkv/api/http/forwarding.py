@@ -27,7 +27,6 @@ from fastkv.errors import (
     OutcomeUnknown,
     TooLarge,
     Unauthenticated,
-    Unsupported,
     WatchEnded,
 )
 from fastkv.service.cross_shard.access import RemoteAccess
@@ -239,7 +238,7 @@ class Forwarding:
         """Return whether the other shard has refused what it would accept from the client itself."""
         if isinstance(error, Unauthenticated):      # it does not trust this node to name a certificate's user
             return b"authorization" not in self._request.headers and not self._request.caller.revoked
-        return isinstance(error, Unsupported | TooLarge)
+        return isinstance(error, TooLarge)
 
     def _fail(self, error: HttpError) -> None:
         request = self._request

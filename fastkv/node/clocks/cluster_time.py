@@ -76,7 +76,7 @@ class _Report(NamedTuple):
 
 
 def _entry_bytes(max_keys: int, grace_ms: int, outage_ms: int) -> int:
-    """Return the size of a time entry that ends with its last field in use. Older versions lack the later ones."""
+    """Return the size of a time entry that ends with its last field in use."""
     if outage_ms:
         return 24
     if grace_ms:

@@ -17,7 +17,7 @@ class Age(NamedTuple):
 
     least_ns: int = 0
     most_ns: int | None = None
-    """None if the sender has received no status from this node yet, or runs an older release."""
+    """None if the sender has received no status from this node yet."""
 
 
 class _Bound(NamedTuple):

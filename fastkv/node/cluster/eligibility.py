@@ -34,7 +34,7 @@ class TransferReason(IntEnum):
     """Why a leader transfers leadership. Metrics, the log and the console show the names in lower case.
 
     The leader sends the number to its successor (the `context` of TIMEOUT_NOW), so each change is counted once, by the
-    new leader. Older releases send 0.
+    new leader.
     """
 
     UNSAID = 0

@@ -132,14 +132,14 @@ class Gossip:
                 str(fields["http"]),
                 now,
                 {str(member): int(disk) for member, disk in fields["disks"].items()},
-                fields.get("room") is not False,      # older releases omit this and the later fields
-                int(fields.get("protocol", 1)),
-                str(fields.get("release", "")),
-                dict(fields.get("report", {})),
+                fields["room"] is not False,
+                int(fields["protocol"]),
+                str(fields["release"]),
+                dict(fields["report"]),
                 _parse_time(fields.get("time")),
                 {str(peer): str(address) for peer, address in fields.get("reached", {}).items()},
                 _parse_clocks(fields.get("clocks")),
-                int(fields.get("disk_state", DiskState.DISK_EXHAUSTED if fields.get("room") is False else 0)),
+                int(fields["disk_state"]),
                 fields.get("mostly_store") is True,
                 fields.get("pause") is True,
                 fields.get("long_work") is True,
@@ -192,7 +192,7 @@ class Gossip:
 
 
 def _parse_time(fields: Any) -> tuple[int, int] | None:
-    """Parse the time of a status. Return None if an older release sent it."""
+    """Parse the time of a status. Return None if it has none."""
     return None if fields is None else (int(fields[0]), int(fields[1]))
 
 
@@ -212,7 +212,7 @@ def _parse_limits(fields: Any) -> tuple[int, ...]:
 
 
 def _parse_clocks(fields: Any) -> ClockReading | None:
-    """Parse the clocks of a status. Return None if an older release sent it."""
+    """Parse the clocks of a status. Return None if it has none."""
     if fields is None:
         return None
     echoes = {str(peer): int(ns) for peer, ns in fields[3].items()}

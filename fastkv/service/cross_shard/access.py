@@ -1,13 +1,12 @@
 """One shard as a client of this node sees it. The shard checks that client's permissions itself."""
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, Protocol
 
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv.errors import FastKVError, ProtocolError, RequestError, Unavailable, Unsupported, error_for
+from fastkv.errors import FastKVError, ProtocolError, Unavailable, error_for
 from fastkv.model.shard_map import Shard
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.key_value import KeyValueService
@@ -147,26 +146,12 @@ class RemoteAccess:
         return decode_write(request, status, bool(flags & FrameFlag.CREATED), *decode_write_result(body))
 
     async def send_http(self, request: HttpRequest, *, writes: bool, may_be_slow: bool) -> HttpPart:
-        """Forward an HTTP request, and return its first part. Raise Unsupported if the shard's release is too old."""
+        """Forward an HTTP request, and return its first part."""
         frame = Frame(Opcode.SHARD, request.encode(as_watch=False), writes=writes, may_be_slow=may_be_slow)
-        with _refusal_as_unsupported():
-            _, _, body = await self._request(frame)
+        _, _, body = await self._request(frame)
         return HttpPart.decode(body)
 
     async def follow_http(self, request: HttpRequest, on_part: Callable[[HttpPart], bool]) -> None:
-        """Forward a watch or a long poll, as `Forwarder.follow` does. Raise Unsupported as `send_http` does."""
+        """Forward a watch or a long poll, as `Forwarder.follow` does."""
         body = request.encode(as_watch=True)
-        with _refusal_as_unsupported():
-            await self._connections().follow(
-                self._identity, self._shard, body, lambda part: on_part(HttpPart.decode(part))
-            )
-
-
-@contextmanager
-def _refusal_as_unsupported() -> Iterator[None]:
-    try:
-        yield
-    except RequestError as error:
-        if error.code != Status.INVALID_REQUEST.name:
-            raise
-        raise Unsupported(f"the shard does not accept this forwarded request: {error}") from None
+        await self._connections().follow(self._identity, self._shard, body, lambda part: on_part(HttpPart.decode(part)))

@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
-from fastkv._core.codes import Status
 from fastkv.errors import FastKVError, Unavailable, WrongCluster
 from fastkv.wire.shards import RESTORED, SITES_WAIT_S, Ask, Description, decode_sites
 
@@ -140,9 +139,8 @@ class RemoteShard:
         missed_ns = self._missed_ns
         try:
             await self.link.request(Ask.MISSED, (time.monotonic_ns() - missed_ns).to_bytes(8, "little"))
-        except FastKVError as error:
-            if error.code != Status.INVALID_REQUEST.name:       # that is the reply of release 0.5
-                return      # the next batch or poll tries again
+        except FastKVError:
+            return      # the next batch or poll tries again
         self._reported_ns = missed_ns
 
     async def _relay(self, on_lost: Callable[[int], object]) -> None:

@@ -4,11 +4,13 @@ import orjson
 import pytest
 
 from fastkv._core.codes import Opcode, Status
+from fastkv._core.redis.leader.growth import DiskState
 from fastkv.node.cluster.eligibility import SILENCE, TransferReason, reason_name
 from fastkv.node.dispatch import handle_frame
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, TIMEOUT_NOW, TRANSFERRED, VOTE, VOTE_REPLY
 from tests.node.conftest import Answer, Bench
+from tests.node.peers import STATUS
 
 PATIENCE = 150
 """Ticks, as `NodeParameters` has it."""
@@ -185,9 +187,9 @@ def says(bench: Bench, peer: str, *, room: bool) -> None:
     """A peer's status arrives."""
     said = {
         "role": FOLLOWER, "term": 1, "commit": 1, "applied": 1, "leader": "node-1", "raft": "h:1", "http": "h:2",
-        "hashes": [], "disks": {}, "room": room,
+        "room": room, "disk_state": 0 if room else int(DiskState.DISK_EXHAUSTED),
     }  # fmt: skip
-    handle_frame(bench.node, peer, Opcode.PEER_STATUS, 0, 0, orjson.dumps(said))
+    handle_frame(bench.node, peer, Opcode.PEER_STATUS, 0, 0, orjson.dumps(STATUS | said))
 
 
 def test_a_leader_with_a_full_disk_transfers_to_a_member_with_free_space(three: Bench) -> None:

@@ -65,12 +65,6 @@ def test_a_report_arrives_unchanged() -> None:
     assert report_of(told()) == {}
 
 
-def test_an_older_version_sends_no_report() -> None:
-    said = orjson.loads(told())
-    del said["report"]
-    assert report_of(orjson.dumps(said)) == {}
-
-
 def test_an_invalid_report_is_a_protocol_error() -> None:
     said = {**orjson.loads(told()), "report": 5}
     with pytest.raises(ValueError, match="invalid peer status"):

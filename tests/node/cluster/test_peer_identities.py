@@ -8,7 +8,7 @@ from fastkv.node.dispatch import handle_frame
 from fastkv.raft import PRE_CANDIDATE, Member, Membership, Message, RecordDisk
 from fastkv.raft.messages import HEARTBEAT, PRE_VOTE, PRE_VOTE_REPLY, VOTE
 from tests.node.conftest import Bench
-from tests.node.peers import set_membership
+from tests.node.peers import STATUS, set_membership
 
 BOTH = Membership.of([Member("a", disk=1), Member("b", disk=2), Member("c")])
 
@@ -145,8 +145,8 @@ def test_a_peer_admitted_before_its_disk_was_known_is_then_ignored(three: Bench)
 
 
 def status(applied: int, **disks: int) -> bytes:
-    said = {"role": 0, "term": 1, "commit": applied, "applied": applied, "leader": "", "raft": "", "http": ""}
-    return orjson.dumps({**said, "hashes": [], "disks": {name.replace("_", "-"): disk for name, disk in disks.items()}})
+    said = STATUS | {"commit": applied, "applied": applied}
+    return orjson.dumps({**said, "disks": {name.replace("_", "-"): disk for name, disk in disks.items()}})
 
 
 def test_a_peer_that_others_vouch_for_is_admitted_and_followed_but_not_counted(three: Bench) -> None:

@@ -8,9 +8,9 @@ from fastkv._core.log.command import encode_command
 from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY
-from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.transactions import encode_lease_argument
 from tests.node.conftest import Bench
+from tests.node.peers import STATUS
 
 LEASE, TTL_MS = 7, 200
 LONG_WRITE = b"for i = 1, 2000 do redis.call('incr', 'n') end return redis.call('get', 'seen')"
@@ -81,5 +81,4 @@ class Cluster(Bench):
 
 
 def status_of(role=0, **fields):
-    status = {"role": role, "term": 1, "commit": 0, "applied": 0, "leader": "", "raft": "", "http": "", "hashes": []}
-    return orjson.dumps(status | {"disks": {}, "time": [1, 0], "protocol": OLDEST_PROTOCOL_VERSION} | fields)
+    return orjson.dumps(STATUS | {"role": role, "time": [1, 0]} | fields)

@@ -69,7 +69,7 @@ class Report(NamedTuple):
 
     @classmethod
     def decode(cls, fields: object) -> Report | None:
-        """Parse a peer's report. Return None if it has none in this format, as with an older release."""
+        """Parse a peer's report. Return None if it has none in this format."""
         reaches_master = isinstance(fields, dict) and fields.get("reaches_master") is True
         match fields:
             case {"health": int(health), "rejected": int(rejected), "master": master} if 0 <= health <= Health.DOWN:
@@ -91,8 +91,6 @@ class Instance(NamedTuple):
     health: Health
     offset: int
     """Its applied index."""
-    names_itself: bool
-    """Whether it runs an older release, in which each node is its own master."""
 
     @property
     def is_up(self) -> bool:
@@ -119,7 +117,7 @@ class Topology(NamedTuple):
     def replicas(self) -> list[Instance]:
         """The members that follow the master, including those that are down."""
         master = _name_of(self.master)
-        return [node for node in self.nodes.values() if node.node_id != master and not node.names_itself]
+        return [node for node in self.nodes.values() if node.node_id != master]
 
 
 class _Waiter(NamedTuple):
@@ -202,11 +200,10 @@ class MasterTracker:
         if is_remote(status.leader):
             usable = (node for name, node in nodes.items() if node.is_up and name not in self._suspect_since)
             leader = next(usable, None)
-        if leader is not None and is_awake and (master is None or master.term <= status.term):
-            if leader.names_itself:
-                master = _appoint(leader, master, status.term)
-            elif leader.node_id == status.node_id and not self.is_stopping:     # else the next leader names itself
-                master = _appoint(self._choose(leader, nodes, master, reports), master, status.term)
+        is_outdated = master is not None and master.term > status.term
+        may_appoint = is_awake and not is_outdated and not self.is_stopping     # else the next leader names itself
+        if may_appoint and leader is not None and leader.node_id == status.node_id:
+            master = _appoint(self._choose(leader, nodes, master, reports), master, status.term)
         reaches_master = master is not None and self._reaches(status, master.node_id)
         if self.report != (own := own._replace(master=master, reaches_master=reaches_master)):
             self.report = own
@@ -275,7 +272,6 @@ class MasterTracker:
             port_address(config, status, name, "sentinel"),
             Health.DOWN if is_down else report.health if report else Health.SERVING,
             source.applied_index if source else 0,
-            names_itself=report is None and name in status.reports,
         )
 
     def _choose(

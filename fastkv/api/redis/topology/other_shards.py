@@ -10,7 +10,7 @@ def _is_confirmed_down(service: NodeService, name: str) -> bool:
     """Return whether a majority of the shards, including this one, cannot reach a shard.
 
     Some clients stop using a shard that has the flag `fail`, so one broken link must not set it. Only shards that reach
-    this one count, which also excludes those of release 0.5, because they do not report which shards they reach.
+    this one count.
     """
     topology = service.topology
     witnesses = [each for each in topology.current.values() if service.shards.name in each.responding]

@@ -27,9 +27,6 @@ def events_between(
     for node in new.nodes.values():
         before = old.nodes.get(node.node_id)
         was_up = before is None or before.is_up
-        if node.names_itself and was_up and not node.is_up and not has_switched and node.node_id != new.master.node_id:
-            yield SWITCH_MASTER, f"{name} {_words(node.address)} {master}"      # it was the master of its own clients
-
         if node.node_id != new.master.node_id:
             text = f"slave {node.address} {_words(node.address)} @ {name} {master}"
             is_new = has_switched or before is None or before.address != node.address

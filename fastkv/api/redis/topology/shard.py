@@ -77,9 +77,7 @@ def describe_shard(clients: ClientRegistry) -> Shard:
             nodes[name] = ShardNode(cluster_id(config.cluster.name, name), address, port, member.offset, name in online)
     if (own := nodes.get(status.node_id)) is not None:      # it stands for all nodes behind its load balancer
         nodes = {name: own if node.address == own.address else node for name, node in nodes.items()}
-    # Older releases name the leader. If the nodes disagreed, they would redirect WATCH to each other.
-    is_mixed = any(member.names_itself for member in topology.nodes.values())
-    master = topology.master.node_id if topology.master and not is_mixed else ""
+    master = topology.master.node_id if topology.master else ""
     candidates = (nodes[name] for name in (master, status.leader, *nodes) if name in nodes and nodes[name].is_online)
     epoch, owned = status.term, ALL_SLOTS
     if (slots := clients.service.local_shard.slots) is not None:

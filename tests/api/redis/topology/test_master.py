@@ -27,7 +27,6 @@ class Nodes:
         self.broken: set[tuple[str, str]] = set()
         """Single links, from the first node to the second."""
         self.silent: set[str] = set()
-        self.old_release: set[str] = set()
         self.statuses = {name: replace(LEADING, node_id=name) for name in NODES}
         self.trackers = {name: self.start(name) for name in NODES}
         assert self.masters_after(1) == {FIRST}
@@ -43,7 +42,6 @@ class Nodes:
     def _status_of(self, name: str) -> NodeStatus:
         others = set(NODES) - {name}
         reports = {peer: {REPORT_FIELD: self.trackers[peer].report.encode()} for peer in others}
-        reports |= {peer: {} for peer in self.old_release}
         return replace(self.statuses[name], peers=dict.fromkeys(others - self.silent, LEADING), reports=reports)
 
     def change(self, *names: str, **fields: Any) -> None:
@@ -55,7 +53,7 @@ class Nodes:
     def masters_after(self, seconds: float) -> set[str]:
         for _ in range(round(seconds * 20)):
             self.now += 0.05
-            views = [self.view(name) for name in NODES if name not in self.silent | self.old_release]
+            views = [self.view(name) for name in NODES if name not in self.silent]
         return {view.master.node_id if view.is_current else "" for view in views}
 
 
@@ -169,21 +167,6 @@ def test_a_removed_master_is_announced_with_its_address(nodes: Nodes) -> None:
     nodes.change(membership=Membership.of(LEADING.membership.members[1:]))
     assert nodes.masters_after(1) == {THIRD}
     assert switches(before, nodes.view(SECOND)) == ["node-1 9001 node-3 9001"]
-
-
-def test_a_leader_of_an_older_release_is_the_master(nodes: Nodes) -> None:
-    nodes.old_release.add(SECOND)
-    nodes.change(leader=SECOND, term=5)
-    assert nodes.masters_after(1) == {SECOND}
-
-
-def test_the_clients_of_an_older_node_are_moved_when_it_stops(nodes: Nodes) -> None:
-    nodes.old_release.add(SECOND)
-    before = nodes.view(THIRD)
-    assert [node.node_id for node in before.replicas] == [THIRD]
-    nodes.unlinked.add(SECOND)
-    assert nodes.masters_after(1) == {FIRST}
-    assert switches(before, nodes.view(THIRD)) == ["node-2 9001 node-1 9001"]
 
 
 @pytest.mark.parametrize("fields", [None, [], {"health": 0}, {"health": 9, "rejected": 0, "master": None}])
