@@ -11,7 +11,6 @@ from fastkv.version import PROTOCOL_VERSION
 
 PACKAGE = Path(__file__).parents[2] / "fastkv"
 EXCEPTIONS = {
-    "client/connection.py": "negotiation, without the compiled core",
     "wire/client.py": "the format of HELLO",
     "model/capabilities.py": "the table",
     "raft/membership.py": "the format of the version itself",
