@@ -18,5 +18,9 @@ from fastkv.node.interfaces import Addresses, Host, NodeParameters, PeerStatus, 
 from fastkv.node.node import Node
 from fastkv.node.state import NodeState
 from fastkv.node.status import NodeStatus
+from fastkv.raft import Member, Membership
 
-__all__ = ["Addresses", "Host", "Node", "NodeParameters", "NodeState", "NodeStatus", "PeerStatus", "Transport"]
+__all__ = [
+    "Addresses", "Host", "Member", "Membership", "Node", "NodeParameters", "NodeState", "NodeStatus", "PeerStatus",
+    "Transport",
+]  # fmt: skip

@@ -13,9 +13,11 @@ from fastkv._core.log.command import decode_command
 from fastkv.service.cross_shard.access import IdempotencyKey
 from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
 from fastkv.service.cross_shard.identity import Identity
-from fastkv.service.node_service import NodeService
+from fastkv.service.cross_shard.service import CrossShardService
+from fastkv.service.encoded import EncodedService
 from fastkv.service.principal import Caller
 from fastkv.service.results import WriteResult
+from fastkv.service.shards.topology import Spawn
 from fastkv.wire.client import IS_IDEMPOTENCY_KEY, client_key
 from fastkv.wire.requests import DeleteRange
 
@@ -28,8 +30,8 @@ _PAIR = struct.Struct("<QQ")
 class RangeDeletions:
     """The range deletions of a shard's binary clients."""
 
-    def __init__(self, service: NodeService) -> None:
-        self._service = service
+    def __init__(self, name: str, encoded: EncodedService, cross_shard: CrossShardService, spawn: Spawn) -> None:
+        self._name, self._encoded, self._cross_shard, self._spawn = name, encoded, cross_shard, spawn
         self._unanswered: set[Reply] = set()
 
     def handle_request(self, caller: Caller, identity: Identity | None, body: bytes, db: int, reply: Reply) -> None:
@@ -43,14 +45,14 @@ class RangeDeletions:
             else:
                 self._unanswered.add(reply)
                 here = WriteResult(revision, number=int.from_bytes(payload, "little"))
-                self._service.peers.spawn(self._delete_on_others(identity, body, db, here, reply))
+                self._spawn(self._delete_on_others(identity, body, db, here, reply))
 
-        self._service.encoded.submit_frame(caller, Opcode.DELETE_RANGE, body, deliver, db)
+        self._encoded.submit_frame(caller, Opcode.DELETE_RANGE, body, deliver, db)
 
     async def _delete_on_others(
         self, identity: Identity, body: bytes, db: int, here: WriteResult, reply: Reply
     ) -> None:
-        command, name = decode_command(Kind.ENTRY_DELETE_RANGE, body), self._service.local_shard.name
+        command, name = decode_command(Kind.ENTRY_DELETE_RANGE, body), self._name
         keys = DeleteRange(command.key, command.value, db)
         # An idempotency key may be replayed after the response, and a new scan would then find newer keys.
         may_be_replayed = command.session is not None and command.session[0] & IS_IDEMPOTENCY_KEY
@@ -58,7 +60,7 @@ class RangeDeletions:
         deletion = RangeDeletion(keys, _idempotency_key(name, command.session), fallback)
         deletion.tally_of(name).add_atomic(here)
         try:
-            await self._service.cross_shard.delete(identity, deletion)
+            await self._cross_shard.delete(identity, deletion)
         except BaseException:
             self._fail(reply, "internal error")
             raise

@@ -115,7 +115,9 @@ class BinaryServer:
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service.encoded, ingress.request_wake)
-        self._range_deletions = RangeDeletions(service)
+        self._range_deletions = RangeDeletions(
+            config.cluster.name, service.encoded, service.cross_shard, service.peers.spawn
+        )
         self._http_requests = HttpRequests(http, ingress.request_wake)
         self.trial_requests = TrialRequests(service.trial)
         self._identities: dict[BinaryConnection, Identity] = {}

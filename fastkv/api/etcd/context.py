@@ -33,7 +33,7 @@ class Context:
     range_queue: RangeQueue = field(init=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "range_queue", RangeQueue(self.service))
+        object.__setattr__(self, "range_queue", RangeQueue(self.service.config.limits, self.service.ranges))
 
     def header(self, revision: int | None = None) -> Any:
         """Return a response header, by default with this node's current revision."""

@@ -13,7 +13,7 @@ from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked
 from fastkv.api.etcd.schema import pb
 from fastkv.config import HostPort
-from fastkv.raft import Membership
+from fastkv.node import Membership
 
 NOT_FOUND = Error(Code.NOT_FOUND, "etcdserver: member not found")
 BAD_URLS = Error(Code.INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")

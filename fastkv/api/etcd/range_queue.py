@@ -8,8 +8,8 @@ from typing import Protocol
 
 from fastkv._core.grpc.call import Call, Code
 from fastkv._core.limits import Limit, refusal
-from fastkv.kv.range_reads import Steps
-from fastkv.service.node_service import NodeService
+from fastkv.config.settings import Limits
+from fastkv.kv.range_reads import RangeReaders, Steps
 from fastkv.service.slices import is_over
 
 log = logging.getLogger(__name__)
@@ -46,10 +46,10 @@ class Job(Protocol):
 class RangeQueue:
     """The range reads in progress, and the large responses that clients have not received yet."""
 
-    def __init__(self, service: NodeService) -> None:
-        self._service = service
-        self._limit_bytes = service.config.limits.etcd_range_bytes
-        self._timeout_s = service.config.limits.output_timeout_s
+    def __init__(self, limits: Limits, ranges: RangeReaders) -> None:
+        self._ranges = ranges
+        self._limit_bytes = limits.etcd_range_bytes
+        self._timeout_s = limits.output_timeout_s
         self._jobs: dict[Job, int] = {}
         """The memory counted for each job."""
         self._waiting: OrderedDict[Job, None] = OrderedDict()
@@ -114,7 +114,7 @@ class RangeQueue:
         if span is None:
             self._ready.append(job)
         else:
-            self._service.ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
+            self._ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
 
     def _wait_for_client(self, job: Job) -> None:
         """Resume a job once its client has read what was sent, or has gone. Fail its call if it stops reading."""

@@ -64,9 +64,9 @@ def watch(context: Context, request: Request) -> None:
     require_slot(context, wanted.start, wanted.end)
     note_range(context, request, Finding.WATCH, wanted.start, wanted.end)
     request.long_lived = stream = WatchStream(request, event_format, with_prev)
-    stream.end = context.service.kv.watch(request.caller, wanted, stream.notify, stream.unread_bytes)
+    stream.cancel_watch = context.service.kv.watch(request.caller, wanted, stream.notify, stream.unread_bytes)
     if request.finished:        # its connection could not cancel it yet
-        stream.end()
+        stream.cancel_watch()
 
 
 def _formats_for(request: Request) -> Sequence[EventFormat]:
@@ -119,7 +119,7 @@ class WatchStream:
         self._waiting: deque[Events | Failure] | None = None
         """While large events are being encoded, the notifications that follow them."""
         self._waiting_bytes = 0
-        self.end: Callable[[], None] = lambda: None
+        self.cancel_watch: Callable[[], None] = lambda: None
         """Cancels the watch on the node."""
 
     def notify(self, events: Events | Failure) -> None:
@@ -133,7 +133,7 @@ class WatchStream:
                 self._send(events)
         except Exception:
             self._request.fail_internal()
-            self.end()
+            self.cancel_watch()
 
     def unread_bytes(self) -> int:
         """Return the size of the notifications that the client has not read yet."""
@@ -190,13 +190,13 @@ class WatchStream:
 
     def finish_now(self) -> None:
         """End the stream because the connection is closing, and report the revision from which to resume."""
-        self.end()
+        self.cancel_watch()
         if not self._request.finished:
             interrupt_watch(self._request)
 
     def cancel(self) -> None:
         """Cancel the watch because the client has disconnected."""
-        self.end()
+        self.cancel_watch()
 
 
 class EventFormat:

@@ -80,7 +80,7 @@ class ClientRegistry:
         self.changing_users = asyncio.Lock()
         """Held by ACL SETUSER and DELUSER, which would otherwise make each other start again."""
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
-        self.scripts, self.backups = ScriptSharing(service), backups
+        self.scripts, self.backups = ScriptSharing(service.scripts, service.peers, service.internal_channels), backups
         self.invalidations, self.monitor = Invalidations(service), Monitor(service, on_monitor)
         self.stats = CommandStats(service.stats)
         for slow in (service.activity.slow, self.stats.sessions.slow):

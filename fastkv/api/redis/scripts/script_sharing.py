@@ -2,11 +2,12 @@
 
 import asyncio
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
+from fastkv._core.redis.commands.scripting import Scripts
 from fastkv.api.redis.scripts.script_flushes import ScriptFlushes
-from fastkv.service.node_service import NodeService
+from fastkv.service.peer_requests import PeerRequests
 from fastkv.wire.peer_requests import SHA_BYTES, FetchScript, PeerReply
 
 CHANNEL = b"\0scripts"
@@ -19,14 +20,15 @@ MAX_FETCHES = 64
 class ScriptSharing:
     """Requests scripts from the peers, and answers their requests."""
 
-    def __init__(self, service: NodeService) -> None:
-        self._peers = service.peers
-        self._scripts = service.scripts
+    def __init__(
+        self, scripts: Scripts, peers: PeerRequests, internal_channels: dict[bytes, Callable[[bytes], object]]
+    ) -> None:
+        self._scripts, self._peers = scripts, peers
         self._fetches: dict[bytes, asyncio.Task[None]] = {}
         """The fetch in progress for each name, which all commands that need the script share."""
-        self.flushes = ScriptFlushes(self._scripts, service.peers)
-        service.internal_channels[CHANNEL] = self._add
-        service.peers.handlers[FetchScript] = self._serve
+        self.flushes = ScriptFlushes(scripts, peers)
+        internal_channels[CHANNEL] = self._add
+        peers.handlers[FetchScript] = self._serve
 
     async def fetch(self, names: Sequence[bytes]) -> None:
         """Cache the scripts that this node lacks and a peer has. Return when all peers have responded, or time out."""

@@ -5,8 +5,7 @@ from typing import Literal
 
 from fastkv.config import HostPort, NodeConfig, parse_host_port
 from fastkv.model.shard_map import Endpoints
-from fastkv.node import NodeStatus
-from fastkv.raft.membership import Member
+from fastkv.node import Member, NodeStatus
 from fastkv.service.advertised import advertised_address, report_of
 
 

@@ -25,8 +25,9 @@ class SlotFollower:
 
     def __init__(self, clients: ClientRegistry) -> None:
         self._clients = clients
-        self._shards = clients.service.shards
-        self._slots = self._shards.local.slots
+        service = clients.service
+        self._local, self._topology, self._announcer = service.local_shard, service.topology, service.announcer
+        self._slots = self._local.slots
         """The record at the last call."""
         self._leaving: asyncio.Task[None] | None = None
         self._arriving: asyncio.Task[None] | None = None
@@ -35,7 +36,7 @@ class SlotFollower:
 
     def __call__(self) -> None:
         """Invalidate all caches if the slots have changed, and move the subscribers of shard channels."""
-        old, new = self._slots, self._shards.local.slots
+        old, new = self._slots, self._local.slots
         self._slots = new
         if new is None:
             return
@@ -55,7 +56,7 @@ class SlotFollower:
                 task.cancel()
 
     def _begin_leaving(self, slots: Slots) -> None:
-        local = self._shards.local
+        local = self._local
         if self._leaving is not None:
             self._leaving.cancel()
         moved = 0
@@ -69,8 +70,8 @@ class SlotFollower:
             self._leaving = self._clients.service.peers.spawn(self._leave(moved))
 
     async def _leave(self, moved: int) -> None:
-        local = self._shards.local
-        await self._shards.announcer.announce(partial(_knows_move, local.name, moved), "the new owner of moved slots")
+        local = self._local
+        await self._announcer.announce(partial(_knows_move, local.name, moved), "the new owner of moved slots")
         if local.is_unsubscribing:
             self._unsubscribe_moved()
             await asyncio.sleep(RESUBSCRIBE_S)
@@ -85,10 +86,10 @@ class SlotFollower:
                 subscriber.send(b"sunsubscribe", name, len(subscriber.names[SHARD_CHANNEL]))
 
     async def _wait_for_subscribers(self, source: str) -> None:
-        sources = [shard for shard in self._shards.topology.nearby if shard.name == source]
+        sources = [shard for shard in self._topology.nearby if shard.name == source]
         what = "the end of subscriptions to moved shard channels"
         try:
-            await self._shards.announcer.wait_for(sources, lambda found: not found.is_unsubscribing, what, HOLD_S)
+            await self._announcer.wait_for(sources, lambda found: not found.is_unsubscribing, what, HOLD_S)
         finally:
             self._clients.may_spublish.set()
 

@@ -38,8 +38,8 @@ async def hand_over(clients: ClientRegistry) -> None:
         return found.role != ACTIVE or all(shard.nodes[0].node_id != config.node_id for shard in own)
 
     if clients.is_handing_over and not is_preferred(clients):
-        if shards.local.role == ACTIVE:
-            await shards.announcer.announce(names_another, "the new primary")
+        if clients.service.local_shard.role == ACTIVE:
+            await clients.service.announcer.announce(names_another, "the new primary")
         if config.server.redis_cluster_port:
             await asyncio.sleep(IN_FLIGHT_S)
     clients.is_handing_over = False
