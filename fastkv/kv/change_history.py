@@ -61,8 +61,9 @@ class ChangeHistory:
     """Keeps `limit_bytes` in memory for `age_ticks`. The views that read the files share `buffer_bytes`."""
 
     def __init__(
-        self, table: Table, files: HistoryStore | None, *, limit_bytes: int, age_ticks: int, buffer_bytes: int
-    ) -> None:
+        self, table: Table, files: HistoryStore | None, *, limit_bytes: int, age_ticks: int, buffer_bytes: int,
+        wake: Callable[[], object],
+    ) -> None:  # fmt: skip
         self._table, self.files = table, files
         self._limit_bytes, self._age_ticks, self._buffer_bytes = limit_bytes, age_ticks, buffer_bytes
         self._segment: ChangeRun | None = None
@@ -74,7 +75,7 @@ class ChangeHistory:
         """Whether so much waits for the disk that writes should wait too."""
         self.is_filling = False
         """Whether older changes may still arrive from other nodes. Their readers then wait instead of failing."""
-        self.wake: Callable[[], object] = lambda: None
+        self.wake = wake
         table.find_stored = self.find
 
     @property

@@ -18,15 +18,15 @@ MAX_DEFERRED_READS = 1 << 16
 
 
 class DiskReader:
-    """Fetches the keys and spans in the table's `fetch_queue`, and calls `on_done` after each fetch."""
+    """Fetches the keys and spans in the table's `fetch_queue`, and calls `wake` after each fetch."""
 
-    def __init__(self, store: Store, table: Table) -> None:
+    def __init__(self, store: Store, table: Table, wake: Callable[[], object]) -> None:
         self._store = store
         self._table = table
         self._started = 0
         self.done = 0
         """The highest completed ticket."""
-        self.on_done: Callable[[], object] = lambda: None
+        self.wake = wake
         self._reads: deque[tuple[int, Callable[[], object], Callable[[int], object]]] = deque()
         table.defer = self.defer
 
@@ -64,7 +64,7 @@ class DiskReader:
         if self._table.fetch_queue or (self._reads and self._reads[-1][0] > self.done):
             self._begin()
         self.serve_deferred()
-        self.on_done()
+        self.wake()
 
     def serve_deferred(self) -> None:
         """Serve the reads whose fetch is done, unless an entry is only partly applied."""

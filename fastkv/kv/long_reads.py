@@ -41,7 +41,7 @@ class LongReads:
             fail(Status.OVERLOADED)
         else:
             self._queue.append(_Read(execute, done, fail))
-        self._disk_reader.on_done()
+        self._disk_reader.wake()
 
     @property
     def can_advance(self) -> bool:

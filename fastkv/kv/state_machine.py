@@ -53,11 +53,13 @@ class StateMachine:
         cache_bytes: int = 0,
         slice_work: int = SLICE_WORK,
         own_limits: RequestLimits | None = None,
+        wake: Callable[[], object] = lambda: None,
     ) -> None:
         """Load the state from `store`.
 
         `buffer_bytes` limits the history's margin and the idle range readers. `own_limits` apply to Redis requests
-        while the membership has none.
+        while the membership has none. `wake` is called when a read that has waited can continue; a machine without a
+        node needs none.
         """
         self._store = store
         meta = store.meta
@@ -77,10 +79,11 @@ class StateMachine:
         )
         self.table.max_prev_bytes = max_prev_bytes
         self._end_slice: Callable[[], bool] = self.table.end_slice      # saves a lookup by name
-        self.disk_reader = DiskReader(store, self.table)
+        self.disk_reader = DiskReader(store, self.table, wake)
         self.history = ChangeHistory(
-            self.table, history_files, limit_bytes=history_bytes, age_ticks=history_age_ticks, buffer_bytes=buffer_bytes
-        )
+            self.table, history_files, limit_bytes=history_bytes, age_ticks=history_age_ticks,
+            buffer_bytes=buffer_bytes, wake=wake,
+        )  # fmt: skip
         self.long_reads = LongReads(self.table, self.disk_reader)
         self.limits = self.own_limits = own_limits or RequestLimits()
         self._applying: Fiber | None = None

@@ -14,13 +14,13 @@
 The server runs a node on uvloop and real disks. The simulator runs the same code on a virtual clock, network and disk.
 """
 
-from fastkv.node.interfaces import Addresses, Host, NodeParameters, PeerStatus, Transport
+from fastkv.node.interfaces import Addresses, Host, Listeners, NodeParameters, PeerStatus, Transport
 from fastkv.node.node import Node
 from fastkv.node.state import NodeState
 from fastkv.node.status import NodeStatus
 from fastkv.raft import Member, Membership
 
 __all__ = [
-    "Addresses", "Host", "Member", "Membership", "Node", "NodeParameters", "NodeState", "NodeStatus", "PeerStatus",
-    "Transport",
+    "Addresses", "Host", "Listeners", "Member", "Membership", "Node", "NodeParameters", "NodeState", "NodeStatus",
+    "PeerStatus", "Transport",
 ]  # fmt: skip

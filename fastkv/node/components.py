@@ -90,8 +90,6 @@ class Components:
         self.ingress.databases = parameters.databases
         self.ingress.clock = self.host.clock
         self.ingress.random_bits = self.raft.rng.getrandbits
-        self.machine.disk_reader.on_done = self.ingress.request_wake
-        self.machine.history.wake = self.ingress.request_wake
         self.watches = WatchRegistry(
             self.machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
             progress_ticks=parameters.watch_progress_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
@@ -109,8 +107,9 @@ class Components:
         self.address_updater = AddressUpdater(parameters, raft, self.gossip, host.transport)
         self.one_way_links = OneWayLinks(host.transport, parameters.status_expiry_ticks)
         self.time = ClusterTime(
-            raft, machine, self.gossip, host.clock, host.wall_ms, host.lag_record, drift=parameters.clock_drift
-        )
+            raft, machine, self.gossip, host.clock, host.wall_ms, host.lag_record, drift=parameters.clock_drift,
+            before_expiry=self._check_stall,
+        )  # fmt: skip
         self.staleness = StalenessTracker(raft, self.ingress, self.time, host.clock, parameters.tick_ms)
         self.long_work = LongWork(raft, machine, self.ingress, self.gossip, self.time, host.clock)
         self.sites = Sites(
@@ -118,8 +117,10 @@ class Components:
         )
 
     def _create_request_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
-        self.reads = ReadPath(parameters, raft, machine, self.ingress, host.clock, self.time)
-        self.guard = AuthGuard(raft, machine)
+        self.reads = ReadPath(
+            parameters, raft, machine, self.ingress, host.clock, self.time, host.listeners.admit_reply
+        )
+        self.guard = AuthGuard(raft, machine, host.listeners.on_auth_change)
         self.batcher = WriteBatcher(raft, self.ingress, self.guard)
         self.sequencer = Sequencer(parameters, raft, machine, self.ingress)
         self.writes = WritePath(parameters, raft, machine, host.transport, self.time, self.guard, self.sequencer)
@@ -160,6 +161,10 @@ class Components:
             client_limit_bytes=parameters.client_reply_bytes, databases=parameters.databases,
             seed=(parameters.disk ^ host.clock()) % (1 << 64),
         )  # fmt: skip
+        listeners = host.listeners
+        engine.count_subscribers, engine.cursors.on_issue = listeners.count_subscribers, listeners.on_cursor
+        engine.scripts.server_commands = listeners.server_commands
+        engine.set_redirect(listeners.redirect)
         ingress = CommandIngress(self.ingress, engine, self.reads.read_time)
         ingress.has_lease = self.reads.has_lease if parameters.redis_lease_reads else None
         self.command_leader = CommandLeader(
@@ -169,7 +174,7 @@ class Components:
         )  # fmt: skip
         self.commands = CommandPath(
             parameters, raft, machine, host.transport, ingress, self.command_leader,
-            guard=self.guard, writes=self.writes, clock=host.clock,
+            listeners=listeners, guard=self.guard, writes=self.writes, clock=host.clock,
         )  # fmt: skip
         self.pop_recovery = PopRecovery(
             parameters, raft, machine, ingress, self.outbox, gossip=self.gossip, run=self.time.read_clocks().run
@@ -228,6 +233,9 @@ class Components:
         version = self.versions.cluster
         self.machine.capabilities = capabilities_of(version)
         self.ingress.protocol_version = version
+
+    def _check_stall(self) -> None:
+        self.long_work.check_stall()
 
     def _removed(self, text: str) -> None:
         self.admin.removed()

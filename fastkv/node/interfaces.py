@@ -60,10 +60,37 @@ a long time replays old memberships. And if all nodes moved at the same time, no
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Listeners:
+    """What a node calls in the services and the APIs. None of them is called before the node is constructed."""
+
+    on_auth_change: Callable[[], bool]
+    """Called when an auth change is applied. Returns whether the requests in flight must be rejected."""
+    admit_reply: Callable[[int], bool]
+    """Counts a large reply, or returns False if it has to wait."""
+    on_message: Callable[[bytes, bytes, bool, int], object]
+    """Receives the channel and the message of each PUBLISH by a script, whether it was SPUBLISH, and its index."""
+    relay: Callable[[bytes, bytes], object]
+    """Receives each PUBLISH by a script that this node has executed, for the other shards."""
+    on_entries_skipped: Callable[[], object]
+    """Called when a snapshot has replaced entries, whose messages are then never delivered."""
+    has_subscribers: Callable[[], bool]
+    """While it returns True, a follower polls the commit index, as for its watches."""
+    count_subscribers: Callable[[bytes, bool], int]
+    """Returns the reply to a script's PUBLISH or, with True, SPUBLISH."""
+    redirect: Callable[[int], bytes]
+    """Returns the Redis error for a slot that this shard does not serve."""
+    server_commands: Callable[..., bytes]
+    """Executes a script's command about the server."""
+    on_cursor: Callable[[bytes], None]
+    """Receives the key of each SCAN cursor that this node issues."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
     """What a node needs from the process that runs it."""
 
     transport: Transport
+    listeners: Listeners
     run_soon: Callable[[], None]
     """Calls `Node.run_iteration` once, after all available input is read."""
     run_now: Callable[[], None]

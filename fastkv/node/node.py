@@ -335,10 +335,6 @@ class Node(NodeState):
         """Let `handler` execute the admin requests of this name on the leader."""
         self.parts.admin.handlers[name] = handler
 
-    def pace_large_reads(self, admit_reply: Callable[[int], bool]) -> None:
-        """Postpone the read of a large value while `admit_reply(nbytes)` is false."""
-        self.parts.reads.admit_reply = admit_reply
-
     def set_contended(self, is_contended: bool) -> None:
         """Record whether this process has had to wait for a CPU, in which case a leader sends fewer messages."""
         self.raft.is_contended = is_contended

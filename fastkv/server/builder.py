@@ -25,7 +25,7 @@ from fastkv.config.memory_budget import MemoryBudget, map_share_bytes
 from fastkv.errors import DamagedStore
 from fastkv.kv.checkpointer import IN_FLIGHT_MARGIN_BYTES, CheckpointPolicy
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node import Addresses, Host, Node, NodeParameters, Transport
+from fastkv.node import Addresses, Host, Listeners, Node, NodeParameters, Transport
 from fastkv.node.cluster.members import initial_membership
 from fastkv.node.cluster.versions import check_version_supported
 from fastkv.offline import postgres
@@ -103,6 +103,7 @@ class NodeBuilder:
         on_corrupt: Callable[[DamagedStore, bool], None],
         on_disk_measured: Callable[[], object],
         on_history_gap: Callable[[], object],
+        wake: Callable[[], object],
     ) -> None:
         self._config = config
         self._directory = directory
@@ -149,6 +150,7 @@ class NodeBuilder:
             max_prev_bytes=memory.prev_values_bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             own_limits=RequestLimits(limits.request_memory_bytes, limits.request_duration_ms, limits.entry_bytes),
+            wake=wake,
         )
         self.log = self._open_log(self.machine.applied_index, lambda: self.machine.checkpointer.log_limit_bytes)
         if copy is not None:
@@ -288,6 +290,7 @@ class NodeBuilder:
     def node(
         self,
         transport: Transport,
+        listeners: Listeners,
         *,
         run_soon: Callable[[], None],
         run_now: Callable[[], None],
@@ -302,6 +305,7 @@ class NodeBuilder:
         check_version_supported(raft.membership, self._config.cluster.protocol_version, str(self._config.data_dir))
         host = Host(
             transport=transport,
+            listeners=listeners,
             run_soon=run_soon,
             run_now=run_now,
             count_ticks=count_ticks,

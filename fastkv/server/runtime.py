@@ -33,7 +33,7 @@ from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.config.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.config.memory_budget import MemoryBudget, has_rlimit
 from fastkv.errors import ConfigError, DamagedStore, DataElsewhere, FastKVError
-from fastkv.node import Addresses, Transport
+from fastkv.node import Addresses, Node, Transport
 from fastkv.offline import rejoin, reverted
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.offline.self_repair import discard_corrupt_store
@@ -43,6 +43,7 @@ from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
 from fastkv.server.client_memory import ClientMemory
 from fastkv.server.clients import Clients
+from fastkv.server.listeners import create_channels, create_listeners
 from fastkv.server.metrics import (
     BATCH_BOUNDS,
     CHECKPOINT_BOUNDS_S,
@@ -172,21 +173,34 @@ def _traced(config: NodeConfig, links: PeerLinks) -> tuple[Tracing, Transport]:
 class Runtime:
     """One node with its sockets, peer links and timers on the event loop."""
 
+    # The callbacks of earlier parts refer to these.
+    node: Node
+    redis: RedisServer
+    binary: BinaryServer
+    metrics: NodeMetrics
+    overview: Overview
+    _clients: Clients
+    _history_transfer: HistoryTransfer
+    _trial_recorder: TrialRecorder
+
     def __init__(self, config: NodeConfig, directory: DataDirectory) -> None:
         self.config = secured_data.keep_secured(config)
         self.stopped: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._loop = asyncio.get_running_loop()
         self._leadership: tuple[object, ...] = ()
         self._leader_changes = 0
-        self._bootstrapping = False
         self._rejection = Rejection(config, directory.disk)
-        self._open(directory)
+        self._encryption = load_tls(self.config)
+        channels = create_channels(self, self.config.limits)
+        self._create_node(directory, self._open(directory), channels)
+        self._create_services(directory, channels)
+        self._create_apis(directory, channels)
+        self._create_observers(directory)
 
     # -- construction ------------------------------------------------------------------------------------------------
 
-    def _open(self, directory: DataDirectory) -> None:
+    def _open(self, directory: DataDirectory) -> NodeBuilder:
         config = self.config
-        self._encryption = encryption = load_tls(config)
         self._checkpoint_seconds, self._commit_seconds = Distribution(CHECKPOINT_BOUNDS_S), Distribution(DISK_BOUNDS_S)
         parts = NodeBuilder(
             config,
@@ -196,11 +210,17 @@ class Runtime:
             on_corrupt=self._on_corrupt,
             on_disk_measured=lambda: self.node.disk_measured(),
             on_history_gap=lambda: self._history_transfer.start(),
+            wake=lambda: self.node.ingress.request_wake(),
         )
         self._last_corruption_at = directory.last_corruption_at
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
         self._lag_file, self._disk, self._history_files = parts.lag_file, parts.disk, parts.history_files
-        self._memory, machine = parts.memory, parts.machine
+        self._memory = parts.memory
+        self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
+        return parts
+
+    def _create_node(self, directory: DataDirectory, parts: NodeBuilder, channels: PubSubRegistry) -> None:
+        config, encryption = self.config, self._encryption
         self._client_memory = ClientMemory(
             parts.memory, lambda: self._clients.trim_and_measure(), config.limits.request_timeout_ms / 1000
         )
@@ -232,11 +252,9 @@ class Runtime:
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
             self._tracing, transport = _traced(config, self.links)
-        channels = PubSubRegistry(
-            config.limits.subscriber_bytes, lambda name, kind: self.redis.clients.counts.note_change(name, kind)
-        )
-        self.node = node = self._scheduler.node = parts.node(
+        self.node = self._scheduler.node = parts.node(
             transport,
+            create_listeners(self, channels, self._client_memory.admit_reply),
             run_soon=self._scheduler.run_soon,
             run_now=self._scheduler.run_now,
             count_ticks=self._scheduler.ticker.count,
@@ -244,9 +262,11 @@ class Runtime:
             on_removed=self._removed,
             report=self._report,
         )
-        self.node.pace_large_reads(self._client_memory.admit_reply)
         self.links.set_peers(self.node.peers.addresses)
         self.links.remote_peers = self.node.sites.remote_peers
+
+    def _create_services(self, directory: DataDirectory, channels: PubSubRegistry) -> None:
+        config, node, machine, encryption = self.config, self.node, self.machine, self._encryption
         self._reclaimer = Reclaimer(
             node, self.store, self.log, node.disk_budget, table=machine.table, checkpointer=machine.checkpointer,
             scan_views=machine.scan_views, shard_log=node.shard, automatic=config.storage.auto_defrag,
@@ -257,7 +277,7 @@ class Runtime:
             overview=lambda: self.overview.describe(self._stats()),
             missing_peers=lambda: self.links.missing,
             tls_problems=lambda: self.links.tls_problems,
-            archive=parts.archive,
+            archive=self.archive,
         )
         self._forwarder = ShardForwarder(config, encryption, lambda: self.redis.limit)
         listeners = ServiceListeners(
@@ -275,15 +295,18 @@ class Runtime:
             connect=partial(ShardLink, config), directory=config.data_dir, forwarder=self._forwarder,
         )  # fmt: skip
         self._history_transfer = HistoryTransfer(
-            node, node.sites, machine.table, machine.history, parts.history_files, self.service.peers
+            node, node.sites, machine.table, machine.history, self._history_files, self.service.peers
         )
+
+    def _create_apis(self, directory: DataDirectory, channels: PubSubRegistry) -> None:
+        config, node, encryption = self.config, self.node, self._encryption
         backups = BackupServer(
-            node.ingress, node.time, machine.checkpointer, self.store, bytes_per_s=config.backup.max_bytes_per_s,
+            node.ingress, node.time, self.machine.checkpointer, self.store, bytes_per_s=config.backup.max_bytes_per_s,
             max_concurrent=config.backup.max_concurrent,
         )  # fmt: skip
         self.redis = RedisServer(
             config, self.service, channels, node=node, outbox=node.outbox, ingress=node.commands.ingress,
-            path=node.commands, engine=node.commands.engine, pop_recovery=node.pop_recovery, peers=node.peers,
+            path=node.commands, cursors=node.commands.engine.cursors, pop_recovery=node.pop_recovery, peers=node.peers,
             on_disconnect=lambda session: self._trial_recorder.on_disconnect(session), encryption=encryption,
             backups=backups,
         )  # fmt: skip
@@ -294,7 +317,7 @@ class Runtime:
         self._peer_frames = PeerFrames(
             node, self.service, self._tracing, lambda peer: self.binary.drop_peer(peer), self._abort
         )
-        self.binary: BinaryServer = BinaryServer(
+        self.binary = BinaryServer(
             config, self.service, backups, self.redis, self.http,
             node=node, ingress=node.ingress, outbox=node.outbox, peers=node.peers, versions=node.versions,
             directory=directory, on_peer=self.links.nudge, on_peer_frame=self._peer_frames.handle,
@@ -311,10 +334,12 @@ class Runtime:
                 render_metrics=lambda: etcd_metrics.render(),
             )  # fmt: skip
             etcd_metrics: EtcdMetrics = EtcdMetrics(self._stats, self.etcd)
+
+    def _create_observers(self, directory: DataDirectory) -> None:
+        config = self.config
         self._clients = Clients(self.service, self.binary, self.redis, self.http, self.etcd)
         self._trial_recorder = TrialRecorder(directory.path, self.service, self.binary, self.redis, self.http)
         RevokedConnections(self.service.authenticator, self.binary, self.redis, config.limits.request_timeout_ms / 1000)
-        self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
         if self.etcd is not None:
             apis.append(self.etcd.requests)

@@ -135,7 +135,6 @@ class Authenticator:
         """For each user, the checks that take no spare place."""
         self._spare: set[bytes] = set()
         self._pool: ThreadPoolExecutor | None = None
-        guard.on_auth_change = self.reload
         self._load()
 
     @property

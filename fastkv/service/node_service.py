@@ -2,6 +2,9 @@
 
 The APIs know nothing of Raft, and the node knows nothing of HTTP or RESP. An API translates its wire format to the
 typed requests of `NodeService.kv`, and their results back. Everything here runs on the node's event loop.
+
+Only this wiring has the whole node. It gives each service the parts that it uses, and offers each part that an API
+needs as one of its own attributes (docs/adr/0184).
 """
 
 import time
@@ -80,7 +83,7 @@ class NodeService:
     ) -> None:
         self._node: NodeState = node
         self.config, self._links, self._time, self._submit = config, links, node.time, node.admin
-        self._wake = wake = node.ingress.request_wake
+        self._wake = node.ingress.request_wake
         machine, engine = node.machine, node.commands.engine
         self.table, self.ranges = machine.table, machine.ranges
         """This node's applied state, for a read that `kv.confirm` or `scans.confirm_range` has allowed."""
@@ -90,31 +93,56 @@ class NodeService:
         self.follow_changes = node.commands.follow_changes
         self.fetch_commit_index, self.commit_index_bound = node.reads.fetch_index, node.commit_index_bound
         self.trial = Trial()
-        self.sites = SiteService(node, node.sites, node.peers, wake, listeners.on_rejoin)
+        self.sites = SiteService(node, node.sites, node.peers, self._wake, listeners.on_rejoin)
+        self._create_requests(config, node, listeners)
+        self._create_messaging(config, node, listeners)
+        self._create_authentication(config, node, listeners)
+        self._create_shards(config, node, listeners, connect, forwarder)
+        self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
+        self.authenticator.on_revoked.append(self.encoded.drop_sink)
+        self.diagnostics = diagnostics = reports.Diagnostics(
+            config, node, self.table, self.ranges, self.peers, listeners.list_clients, listeners.client_problems
+        )
+        self.settings, self.slow_log, self.latency = diagnostics.settings, diagnostics.slow_log, diagnostics.latency
+        self.settings.on_change("limits.", self._set_rate_limits)
+        self.backup_reports = BackupReports(directory)
+        node.add_admin_handler("backup_claim", self.backup_reports.claim)
+        self.reports = StatusReports(
+            config, node, sources, encryption, diagnostics, self.shards,
+            sites=node.sites, time=node.time, peers=node.peers,
+        )  # fmt: skip
+
+    def _create_requests(self, config: NodeConfig, node: Node, listeners: ServiceListeners) -> None:
+        machine = node.machine
         self.encoded = encoded = EncodedService(
             node.ingress, node.outbox, node.reads, node.watches, self.table, node.time, lambda: self.auth_enabled
         )
         self.work = WorkQueue.of(config.limits, listeners.admit_reply)
-        self.peers = PeerRequests(links, wake)
+        self.peers = PeerRequests(self._links, self._wake)
         self.scans = ScanService(
             config, node, encoded, self.peers, self.request_time, self.work,
             ingress=node.ingress, time=node.time, table=self.table, scanner=machine.scanner, ranges=self.ranges,
         )  # fmt: skip
         self.kv = KeyValueService(encoded, self.scans)
         self.catch_up = CatchUp(node, node.ingress, node.reads, config.limits.leader_wait_ms / 1000)
-        self.commands = RedisCommands(node.commands, node.commands.ingress, encoded.sink_of)
-        self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
+        self.commands = RedisCommands(node.commands.ingress, encoded.sink_of)
+
+    def _create_messaging(self, config: NodeConfig, node: Node, listeners: ServiceListeners) -> None:
+        encoded = self.encoded
         self._on_published = listeners.on_published
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use. Their messages never wait, so no command overtakes them."""
-        self.gaps = MessageGaps(config.node_id, lambda: node.peers.addresses, links, self.peers, wake, listeners.on_gap)
-        node.commands.on_entries_skipped = lambda: listeners.on_gap("a snapshot has skipped scripts' messages", 0)
+        self.gaps = MessageGaps(
+            config.node_id, lambda: node.peers.addresses, self._links, self.peers, self._wake, listeners.on_gap
+        )
         self.held_messages = HeldMessages(
             lambda deliver: (encoded.confirm_permissions if self.auth_enabled else encoded.confirm)(deliver),
             checks_permissions=lambda: self.auth_enabled,
             on_dropped=lambda: listeners.on_gap("this node has dropped messages", 0),
             limit_bytes=2 * config.limits.subscriber_bytes,
         )
+
+    def _create_authentication(self, config: NodeConfig, node: Node, listeners: ServiceListeners) -> None:
         limits, stats = config.limits, self.stats
         self.users = RateLimiterRegistry(
             stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight
@@ -125,29 +153,23 @@ class NodeService:
         logins = Logins(node, self.table, node.time, self.commands, config.auth.login_ttl_s)
         self.authenticator = Authenticator(
             node, self.users, logins, config.auth,
-            guard=node.guard, time=node.time, watches=node.watches, submit=node.admin, wake=wake,
+            guard=node.guard, time=node.time, watches=node.watches, submit=node.admin, wake=self._wake,
             on_switched=listeners.on_auth_switched,
         )  # fmt: skip
-        self.authenticator.on_revoked.append(encoded.drop_sink)
-        self.diagnostics = diagnostics = reports.Diagnostics(
-            config, node, self.table, self.ranges, self.peers, listeners.list_clients, listeners.client_problems
-        )
-        self.settings, self.slow_log, self.latency = diagnostics.settings, diagnostics.slow_log, diagnostics.latency
-        self.settings.on_change("limits.", self._set_rate_limits)
+
+    def _create_shards(
+        self, config: NodeConfig, node: Node, listeners: ServiceListeners, connect: Connect, forwarder: Forwarder | None
+    ) -> None:
         on_missed = partial(self.gaps.note_missed_by_all, "another shard could not pass on a message")
         shards = ShardService(
-            config, node, encoded, self.commands, self.peers, connect, self._on_relayed, on_missed, listeners.list_nodes
-        )
+            config, node, self.encoded, self.commands, self.peers, connect, self._on_relayed, on_missed,
+            listeners.list_nodes,
+        )  # fmt: skip
         self.shards, self.local_shard, self.topology = shards, shards.local, shards.topology
         self.announcer, self._site_users = shards.announcer, shards.site_users
-        self.backup_reports = BackupReports(directory)
-        node.add_admin_handler("backup_claim", self.backup_reports.claim)
         self.cross_shard = CrossShardService(config, self.kv, shards, shards.local, shards.topology, forwarder)
         self.access_upgrade = AccessUpgrade(
             config.auth, node, node.guard, self.authenticator, shards, shards.local, shards.users
-        )
-        self.reports = StatusReports(
-            config, node, sources, encryption, diagnostics, shards, sites=node.sites, time=node.time, peers=node.peers
         )
 
     def _set_rate_limits(self) -> None:

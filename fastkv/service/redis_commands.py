@@ -9,7 +9,6 @@ from collections.abc import Callable
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.requests import ENCODED_REPLY, CommandBatch
-from fastkv.node.redis.command_path import CommandPath
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.encoded import Deliver
 from fastkv.service.principal import Caller
@@ -21,24 +20,9 @@ Done = Callable[[CommandReply | Failure], None]
 class RedisCommands:
     """The Redis engine of a node."""
 
-    def __init__(self, path: CommandPath, ingress: CommandIngress, sink_of: Callable[[Caller], CallbackSink]) -> None:
-        self._path, self._ingress = path, ingress
+    def __init__(self, ingress: CommandIngress, sink_of: Callable[[Caller], CallbackSink]) -> None:
+        self._ingress = ingress
         self._sink_of = sink_of
-
-    def connect_pubsub(
-        self,
-        on_message: Callable[[bytes, bytes, bool, int], object],
-        count_subscribers: Callable[[bytes, bool], int],
-        has_subscribers: Callable[[], bool],
-    ) -> None:
-        """Pass the messages that scripts publish to `on_message`. PUBLISH in a script returns `count_subscribers`.
-
-        The flag of both is whether the channel is a shard channel. `on_message` also gets the entry's index.
-        A follower that polls the commit index for its watches also does so while `has_subscribers`.
-        """
-        self._path.has_subscribers = has_subscribers
-        self._path.on_message = on_message
-        self._path.engine.count_subscribers = count_subscribers
 
     def run_local(self, arguments: list[bytes], db: int) -> tuple[bytes, int]:
         """Execute a command that uses no key. Return its reply, and the database that is selected afterwards."""

@@ -59,7 +59,7 @@ def opened(config: NodeConfig, directory: DataDirectory, posted: PostedCalls) ->
     """Open the directory as a starting node does."""
     return NodeBuilder(
         config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None, on_corrupt=lambda *reported: None,
-        on_disk_measured=lambda: None, on_history_gap=lambda: None,
+        on_disk_measured=lambda: None, on_history_gap=lambda: None, wake=lambda: None,
     )  # fmt: skip
 
 

@@ -105,6 +105,7 @@ class StorageNode:
             on_corrupt=lambda *reported: None,
             on_disk_measured=lambda: None,
             on_history_gap=lambda: None,
+            wake=lambda: None,
         )
         self.log, self.store, self.machine = parts.log, parts.store, parts.machine
         self.hard_state = self.log.recovered.hard_state

@@ -26,6 +26,7 @@ from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_R
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 from fastkv.wire.client import encode_get
 from fastkv.wire.peer import decode_append, decode_raft, encode_message
+from tests.node.listeners import ALONE
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.sim.memory_store import MemoryStore, StoredState
 
@@ -119,6 +120,7 @@ class Bench:
             slice_work=slice_work,
             history_bytes=history_bytes,
             own_limits=own_limits,
+            wake=lambda: self.node.ingress.request_wake(),
         )
         raft = Raft(
             RaftParameters(
@@ -161,8 +163,12 @@ class Bench:
         self.addresses: Addresses = {}
         self.removed: list[str] = []
         self.wakes = 0
+        self.has_memory = self.auth_changes_revoke = True
         host = Host(
             transport=self.wire,
+            listeners=replace(
+                ALONE, admit_reply=lambda nbytes: self.has_memory, on_auth_change=lambda: self.auth_changes_revoke
+            ),
             run_soon=self._woken,
             run_now=self._woken,
             count_ticks=lambda: None,

@@ -187,7 +187,7 @@ FIELDS = {
     "changing_users masters may_spublish run_id script_messages service sessions started_at stats stats_at_reset",
     RedisServer: "clients _config _encryption _guests _listeners _next_changes _node _service _slot_follower "
     "_tasks block connections failover limit _on_disconnect pops receive_budget requests stats "
-    "_ingress _outbox _path _peers",
+    "_ingress _outbox _path _peers script_calls",
     BinaryServer: "_backups _config _directory _disk _disks _encryption _hello_timers _http_requests _identities "
     "_limit _node _on_peer _range_deletions _redis _restored _server _service _watches connections "
     "peer_frame receive_budget trial_requests _ingress _outbox _peers _versions",

@@ -21,7 +21,6 @@ class Guard:
         self.document = access.encode() if access.users else b""
         self.auth_required = False
         self.is_settled = self.has_replayed = True
-        self.on_auth_change: Any = None
 
 
 def known_users(*changes: dict[str, Any]) -> AuthDocument:

@@ -15,10 +15,12 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.node import Host, Node, NodeParameters
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
+from fastkv.server.listeners import create_listeners
 from fastkv.service.listeners import ServiceListeners
 from fastkv.service.node_service import NodeService
 from fastkv.service.status_reports import StatusSources
 from fastkv.version import PROTOCOL_VERSION
+from tests.node.listeners import ALONE
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.sim.memory_store import MemoryStore
@@ -90,6 +92,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         history_bytes=plan.history_bytes,
         cache_bytes=machine.disk_number % 2 << 15,      # no cache, or a few slabs that soon fill up
         slice_work=20_000 if Feature.LONG_REQUESTS in plan.features or disk % 3 == 1 else 1 << 25,
+        wake=lambda: process.node.ingress.request_wake(),
     )
     if disk % 4 == 2:
         state.table.max_prev_bytes = 1      # the history omits all previous values of an entry but the first
@@ -157,6 +160,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         log,
         Host(
             transport=process.links,
+            listeners=create_listeners(process, process.channels, ALONE.admit_reply) if plan.applications else ALONE,
             run_soon=process.run_soon,
             run_now=process.run_now,
             count_ticks=process.ticker.count,
@@ -196,7 +200,7 @@ def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     service = NodeService(config, node, StatusSources(), process.links, listeners, connect=partial(ShardLink, process))
     server = RedisServer(
         config, service, channels, node=node, outbox=node.outbox, ingress=node.commands.ingress, path=node.commands,
-        engine=node.commands.engine, pop_recovery=node.pop_recovery, peers=node.peers,
+        cursors=node.commands.engine.cursors, pop_recovery=node.pop_recovery, peers=node.peers,
         on_disconnect=lambda session: None,
     )  # fmt: skip
     if Feature.SENTINELS in plan.features:

@@ -12,13 +12,13 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import decode_command
-from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.config.settings import Limits
 from fastkv.model.sites import epoch_of
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.busy_signal import BUSY_FRAME
+from fastkv.server.listeners import create_channels
 from fastkv.server.ticker import Ticker
 from tests.sim.builder import build_node, build_redis_server
 from tests.sim.clients import Deliver
@@ -57,9 +57,7 @@ class Process:
             self.loop, self.world.plan.tick_us / 1e6, self._tick, max_catch_up=self.world.plan.heartbeat_ticks,
             idle_ticks=lambda: self.node.idle.sleep_ticks(),
         )  # fmt: skip
-        self.channels = PubSubRegistry(
-            Limits().subscriber_bytes, lambda name, kind: self.redis.clients.counts.note_change(name, kind)
-        )
+        self.channels = create_channels(self, Limits())
         parts = build_node(self, on_removed=self._removed)
         self.store, self.state, self.log, self.raft, self.node = (
             parts.store, parts.state, parts.log, parts.raft, parts.node

@@ -15,7 +15,7 @@ from fastkv._core.redis.commands.dump import set_dump_target
 from fastkv._core.redis.connection.client_state import FastPath
 from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.connection.redis_connection import RedisConnection
-from fastkv._core.redis.engine import Engine
+from fastkv._core.redis.helpers.scan_cursors import ScanCursors
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import STRING_BYTES, TASK_BYTES
@@ -93,7 +93,7 @@ class RedisServer:
         outbox: Outbox,
         ingress: CommandIngress,
         path: CommandPath,
-        engine: Engine,
+        cursors: ScanCursors,
         pop_recovery: PopRecovery,
         peers: Peers,
         on_disconnect: Callable[[Session], object],
@@ -110,9 +110,8 @@ class RedisServer:
         self._service = service
         masters = master.MasterTracker(config, node, service.peers, self._on_report_changed)
         self.clients = ClientRegistry(service, channels, masters, backups, self._observe_all)
-        service.internal_channels[CURSOR_CHANNEL] = engine.cursors.remember
-        engine.cursors.on_issue = partial(service.publish, CURSOR_CHANNEL)
-        service.scripts.server_commands = ScriptCalls(self.clients).execute
+        service.internal_channels[CURSOR_CHANNEL] = cursors.remember
+        self.script_calls = ScriptCalls(self.clients)
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self.clients)
         self._slot_follower = SlotFollower(self.clients)
         service.shards.on_change.append(self._slot_follower)

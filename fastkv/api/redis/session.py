@@ -89,7 +89,7 @@ class ClientRegistry:
         self.total_connections = self.rejected_connections = 0
         self.stats_at_reset: dict[tuple[str, str], int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
-        self.script_messages = ScriptMessages(service, self.channels, self.counts)
+        self.script_messages = ScriptMessages(service, channels)
 
     @property
     def needs_dispatch(self) -> bool:

@@ -101,6 +101,7 @@ class ClusterTime:
         lag_record: LagRecord,
         *,
         drift: float,
+        before_expiry: Callable[[], None],
     ) -> None:
         self._raft = raft
         self._machine = machine
@@ -128,7 +129,7 @@ class ClusterTime:
         self._caught_up_ns = self._unique_us = 0
         self._grace_from_ms = self._grace_until_ms = self._worked_at_ms = 0
         """On the monotonic clock, because an estimate of cluster time can be years ahead."""
-        self.before_expiry: Callable[[], None] = lambda: None
+        self._before_expiry = before_expiry
         """Called before each time entry. It may still `extend_grace`."""
         self._outages = Outages()
         self._correction = Correction()
@@ -424,7 +425,7 @@ class ClusterTime:
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
-        self.before_expiry()
+        self._before_expiry()
         is_pinned, outage_ms = self._machine.is_pinned, self._outage_ms(now_ms)
         limit, grace_ms = max_keys or MAX_EXPIRED_PER_ENTRY, 0
         grace_left_ms = self._grace_until_ms - self._clock() // _MS

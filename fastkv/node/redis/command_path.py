@@ -23,7 +23,7 @@ from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.leader.executor import Job
 from fastkv._core.redis.requests import CommandBatch, Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.interfaces import Listeners, NodeParameters, Transport
 from fastkv.node.redis.change_feed import ChangeFeed, Listener
 from fastkv.node.redis.command_leader import CommandLeader
 from fastkv.node.redis.pending_batch import (
@@ -68,6 +68,7 @@ class CommandPath:
         ingress: CommandIngress,
         leader: CommandLeader,
         *,
+        listeners: Listeners,
         guard: AuthGuard,
         writes: WritePath,
         clock: Callable[[], int],
@@ -82,13 +83,8 @@ class CommandPath:
         self._clock = clock
         self.ingress = ingress
         self.engine = ingress.engine
-        self.on_message: Callable[[bytes, bytes, bool, int], object] = lambda channel, message, sharded, index: None
-        """Receives the channel and the message of each PUBLISH by a script, whether it was SPUBLISH, and its index."""
-        self.relay: Callable[[bytes, bytes], object] = lambda channel, message: None
-        """Receives each PUBLISH by a script that this node has executed, for the other shards."""
-        self.on_entries_skipped: Callable[[], object] = lambda: None
-        """Called when a snapshot has replaced entries, whose messages are then never delivered."""
-        self.has_subscribers: Callable[[], bool] = lambda: False
+        self._on_message, self._relay = listeners.on_message, listeners.relay
+        self._on_entries_skipped, self.has_subscribers = listeners.on_entries_skipped, listeners.has_subscribers
         self._feed: ChangeFeed | None = None
         self._effects = machine.table.effects
         self._effects.collecting = True
@@ -382,9 +378,9 @@ class CommandPath:
             if self._active or self._blocked:
                 self._deliver(applied)
         for channel, message, sharded, index in messages:
-            self.on_message(channel, message, sharded, index)
+            self._on_message(channel, message, sharded, index)
             if not sharded and self._raft.leader_state is not None and self._applied_term == self._raft.term:
-                self.relay(channel, message)
+                self._relay(channel, message)
         if self._machine.applied_term != self._applied_term:
             self._applied_term = self._machine.applied_term
             for pending in self._attempts():
@@ -542,7 +538,7 @@ class CommandPath:
 
     def installed(self) -> None:
         """Handle a snapshot, which may have replaced entries with replies. Only the leader can still send these."""
-        self.on_entries_skipped()
+        self._on_entries_skipped()
         if self._feed is not None:
             self._feed.restart()
         for pending in self._attempts():

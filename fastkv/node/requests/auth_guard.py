@@ -28,7 +28,7 @@ OUTDATED_STAMP = Status.PERMISSION_DENIED
 class AuthGuard:
     """Tracks the auth version for proposing and forwarding. `auth_required` is true if callers must authenticate."""
 
-    def __init__(self, raft: Raft, machine: StateMachine) -> None:
+    def __init__(self, raft: Raft, machine: StateMachine, on_auth_change: Callable[[], bool]) -> None:
         self.auth_required = False
         self.requires_stamp = False
         """Whether the log has turned authentication on, so that a node without a stamp has merely not applied that.
@@ -39,8 +39,7 @@ class AuthGuard:
         self._machine = machine
         self._unsettled_until_index = 0
         self._recovered_index = raft.log.last_index
-        self.on_auth_change: Callable[[], bool] = lambda: True
-        """Called when an auth change is applied. Returns whether the requests in flight must be rejected."""
+        self._on_auth_change = on_auth_change
         self._loaded_version = machine.table.auth.version
         self._equivalent_stamps = 0
         """The number of versions before `_loaded_version` that had the same permissions."""
@@ -77,7 +76,7 @@ class AuthGuard:
         earlier = self._equivalent_stamps
         self._loaded_version = version
         self._equivalent_stamps = 0
-        if self.on_auth_change() or not is_next:
+        if self._on_auth_change() or not is_next:
             return True
         self._equivalent_stamps = min(earlier + 1, MAX_EQUIVALENT_STAMPS)
         return False

@@ -53,7 +53,6 @@ class LongWork:
         """Whether this node or its leader is."""
         self.delayed_ns = self._delayed_at_ns = 0
         """For how long requests may have waited for a long one, including a long read."""
-        time.before_expiry = self.check_stall
 
     def appended(self, segments: list[Segment]) -> bool:
         """Look for a large entry among those that this node writes to its log. Return whether there is one."""

@@ -63,6 +63,7 @@ class ReadPath:
         ingress: Ingress,
         clock: Callable[[], int],
         time: ClusterTime,
+        admit_reply: Callable[[int], bool],
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -86,8 +87,7 @@ class ReadPath:
         self._deadline = parameters.request_timeout_ticks
         """Of the batch that is being served, or else of a read that arrives now."""
         ingress.postpone = self._postpone
-        self.admit_reply: Callable[[int], bool] = lambda nbytes: True
-        """Counts a large reply, or returns False if it has to wait."""
+        self._admit_reply = admit_reply
 
     @property
     def waiting(self) -> bool:
@@ -227,7 +227,7 @@ class ReadPath:
         return self._raft.applied_index + 1, batch, deadline, 0
 
     def _postpone(self, nbytes: int) -> ReadBatch | None:
-        if self.admit_reply(nbytes):
+        if self._admit_reply(nbytes):
             return None
         if self._postponed_count >= MAX_POSTPONED:
             return self._excess

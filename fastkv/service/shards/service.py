@@ -97,8 +97,6 @@ class ShardService:
         self.on_change = node.shard.on_change
         self.on_change.append(self._follow_record)
         node.add_admin_handler("shard", lambda request, deliver: peers.spawn(self._execute(request, deliver)))
-        node.commands.relay = topology.publish
-        node.commands.engine.set_redirect(self.redis_error)
         self._follow_record()
 
     def expire_description(self) -> None:

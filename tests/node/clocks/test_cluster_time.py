@@ -53,7 +53,7 @@ class Peer:
         self.told: dict[str, tuple[int, int]] = {}
         self.time = ClusterTime(
             cast("Raft", self.raft), self.machine, cast("Gossip", self), self.clock, self.wall_ms, self.lag_record,
-            drift=self.group.drift,
+            drift=self.group.drift, before_expiry=lambda: None,
         )  # fmt: skip
 
     def clock(self) -> int:

@@ -90,7 +90,7 @@ def test_a_change_that_revokes_nothing_keeps_the_stamps_since_the_last_that_did(
     stamps = []
     for revokes in True, False, False:
         stamps.append(leader.node.guard.stamp)
-        leader.node.guard.on_auth_change = lambda revokes=revokes: revokes  # type: ignore[misc]
+        leader.auth_changes_revoke = revokes
         change_rules(leader)
         acknowledge(leader)
     stamps += [leader.node.guard.stamp, leader.node.guard.stamp + 1]

@@ -18,7 +18,7 @@ def bench():
     made.put(b"large", VALUE)
     made.node.run_iteration()
     made.sync()
-    made.node.pace_large_reads(lambda nbytes: False)
+    made.has_memory = False
     return made
 
 
@@ -27,7 +27,7 @@ def test_a_large_read_waits_until_there_is_memory_or_it_times_out(bench, consist
     large, small = bench.get(b"large", consistency), bench.get(b"small", consistency)
     bench.node.run_iteration()
     assert (len(large), len(small)) == (0, 1)
-    bench.node.pace_large_reads(lambda nbytes: gets_memory)
+    bench.has_memory = gets_memory
     for _ in range(1000):
         bench.node.tick(1)
         bench.node.run_iteration()

@@ -8,7 +8,6 @@ from contextlib import suppress
 from functools import partial
 
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
-from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.messaging.subscription_starts import WAIT_S, SubscriptionStarts
 from fastkv.service.node_service import NodeService
 from fastkv.service.results import Failure
@@ -19,12 +18,11 @@ RETRY_S = 0.05
 class ScriptMessages:
     """Passes the messages of applied entries to this node's subscribers."""
 
-    def __init__(self, service: NodeService, channels: PubSubRegistry, counts: SubscriberCounts) -> None:
+    def __init__(self, service: NodeService, channels: PubSubRegistry) -> None:
         self._service, self._channels = service, channels
         self.starts = SubscriptionStarts(service, channels)
         self._started = False
         self._caught_up = asyncio.Event()
-        service.commands.connect_pubsub(self._deliver, counts.receiver_count, channels.has_subscribers)
 
     def start(self) -> None:
         """Start the read round, once. Call it when a client connects, so that a subscription rarely has to wait."""
@@ -51,7 +49,8 @@ class ScriptMessages:
 
         self._service.kv.confirm(done)
 
-    def _deliver(self, channel: bytes, message: bytes, sharded: bool, index: int) -> None:
+    def deliver(self, channel: bytes, message: bytes, sharded: bool, index: int) -> None:
+        """Pass on a message of the entry at `index`, unless that is from before this node's start."""
         if self._caught_up.is_set():
             deliver = partial(self._channels.deliver_logged, channel, message, sharded, index)
             self._service.held_messages.add_applied(deliver, len(channel) + len(message))
