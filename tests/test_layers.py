@@ -121,52 +121,12 @@ def test_decision_logic_never_blocks() -> None:
         assert not found, short(path)
 
 
-INSIDE_A_NODE = {"machine", "parts", "raft"}
-AT_WORK = {
-    f"self._node.machine.{name}"
-    for name in ("checkpointer", "disk_reader", "history", "ranges", "scanner", "table")
-}
-"""What carries a request out, and shows nothing: keys are read from the state machine, a backup begins there."""
-
-
-def inside_a_node(source: str) -> Iterator[tuple[int, str]]:
-    """Where a source reads through a `node` what is inside it, with the line."""
-    read = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Attribute)]
-    at_work = [node.value for node in read if ast.unparse(node) in AT_WORK]
-    for node in read:
-        owner = ast.unparse(node.value).rpartition(".")[2]
-        inside = node.attr in INSIDE_A_NODE or node.attr.startswith("_")
-        if owner in ("node", "_node") and inside and node not in at_work:
-            yield node.lineno, ast.unparse(node)
-
-
-ABOVE_A_NODE = sorted(path for package in ("server", "service", "api") for path in (PACKAGE / package).rglob("*.py"))
-
-
-def test_a_node_is_observed_only_through_its_status() -> None:
-    """`Node.status` has all of it, so that the inside of a node can change without what shows it."""
-    for path in ABOVE_A_NODE:
-        assert not list(inside_a_node(path.read_text())), short(path)
-
-
 TYPED_APIS = sorted(path for path in (PACKAGE / "api").rglob("*.py") if "binary" not in path.relative_to(PACKAGE).parts)
 ENCODINGS = {"fastkv.service.encoded", "fastkv.wire.transactions", "fastkv.wire.watches", "fastkv.codec.record"}
 
 
 def test_only_the_binary_api_knows_the_binary_encoding() -> None:
     assert not [short(path) for path in TYPED_APIS for _, module in imported(path) if module in ENCODINGS]
-
-
-def test_the_check_sees_what_is_read_through_a_node() -> None:
-    source = """
-def f(self, node, config):
-    raft = self._node.raft
-    shown = node.parts.log.bytes_on_disk, self.node.machine.key_count, node._gossip
-    self._node.machine.scanner.scan(question)
-    return node.status().term, config.raft.reads, self.log, node.leader
-"""
-    found = [what for _, what in inside_a_node(source)]
-    assert sorted(found) == ["node._gossip", "node.parts", "self._node.raft", "self.node.machine"]
 
 
 def test_the_compiled_core_imports_only_the_rdb_decoder_and_the_shard_map() -> None:
@@ -217,3 +177,213 @@ from .. import cli
     assert sorted(found) == sorted(
         ["os.path", "fastkv.raft", "fastkv.kv.state_machine", "fastkv.node", "fastkv.server", "fastkv.cli"]
     )
+
+
+# -- the boundary of service/ (docs/adr/0184) --------------------------------------------------------------------------
+
+
+@cache
+def trees_in(*packages):
+    """Return the syntax tree of each module of these packages, by its path below fastkv/."""
+    paths = [path for path in PYTHON_FILES if layer_of(path) in packages]
+    return {str(path.relative_to(PACKAGE)): ast.parse(path.read_text()) for path in paths}
+
+
+@cache
+def all_nodes(tree):
+    return list(ast.walk(tree))
+
+
+def nodes_of(tree, kind):
+    return [node for node in all_nodes(tree) if isinstance(node, kind)]
+
+
+def last_name(node):
+    """Return `c` for `a.b._c`, and an empty string for what is not a name."""
+    return getattr(node, "attr", getattr(node, "id", "")).lstrip("_")
+
+
+def is_of_self(attribute):
+    return getattr(attribute.value, "id", "") == "self"
+
+
+ABOVE_A_NODE = "api", "server", "service"
+WIRING = {"server/builder.py", "server/runtime.py", "service/node_service.py", "service/shards/service.py"}
+"""They take objects apart, and pass each part to the constructors that need it."""
+DRIVERS = {"server/peer_frames.py", "server/scheduler.py"}
+"""They report events to the node."""
+COMPILED_PARTS = {"CommandIngress", "Engine", "Ingress", "Outbox", "Scripts", "Table"}
+
+
+def imported_names(tree):
+    return {(node.module, alias.name) for node in nodes_of(tree, ast.ImportFrom) for alias in node.names}
+
+
+def whole_node_in(tree):
+    return {name for module, name in imported_names(tree) if module.startswith("fastkv.node")} & {"Components", "Node"}
+
+
+def test_only_the_wiring_has_the_whole_node():
+    """All others have `NodeState` and some parts, and mypy keeps them to those."""
+    assert {path for path, tree in trees_in(*ABOVE_A_NODE).items() if whole_node_in(tree)} <= WIRING | DRIVERS
+
+
+def raft_in(tree):
+    modules = [alias.name for node in nodes_of(tree, ast.Import) for alias in node.names]
+    modules += [f"{module}.{name}" for module, name in imported_names(tree)]
+    return [module for module in modules if f"{module}.".startswith("fastkv.raft.")]
+
+
+def test_the_apis_know_nothing_of_raft():
+    assert not {path: found for path, tree in trees_in("api").items() if (found := raft_in(tree))}
+
+
+def assignments_in(tree):
+    """Yield each target of an assignment with its value, also for `a, b = c, d`."""
+    for each in nodes_of(tree, ast.Assign):
+        for target in each.targets:
+            is_pairwise = isinstance(target, ast.Tuple) and isinstance(each.value, ast.Tuple)
+            yield from zip(target.elts, each.value.elts, strict=False) if is_pairwise else [(target, each.value)]
+
+
+def instances_in(tree):
+    """Yield the class of each parameter and of each constructed object, with the name that it has."""
+    parameters = {each.arg: last_name(each.annotation) for each in nodes_of(tree, ast.arg)}
+    yield from ((last_name(each.annotation), ast.Name(each.arg)) for each in nodes_of(tree, ast.arg))
+    for target, value in assignments_in(tree):
+        yield last_name(value.func) if isinstance(value, ast.Call) else parameters.get(getattr(value, "id", "")), target
+
+
+def find_parts(trees):
+    """Return the pairs (owner, part), where an object that goes by the first name has a part under the second.
+
+    A part is an instance of a class with a constructor, as opposed to a value.
+    """
+    classes = [each for tree in trees for each in nodes_of(tree, ast.ClassDef)]
+    classes = [each for each in classes if any(getattr(member, "name", "") == "__init__" for member in each.body)]
+    names = {name: set() for name in (*COMPILED_PARTS, *(each.name for each in classes))}
+    for tree in trees:
+        for kind, target in instances_in(tree):
+            names.get(kind, set()).add(last_name(target))
+    return {("ingress", "table"), ("engine", "scripts"), ("path", "engine")} | {
+        (owner, target.attr)
+        for each in classes
+        if each.name not in ("Node", "NodeService")     # the first has its own test, and the second is the boundary
+        for kind, target in instances_in(each)
+        if kind in names and isinstance(target, ast.Attribute) and is_of_self(target)
+        for owner in names[each.name] - {""}
+    }
+
+
+def reaches_in(tree, parts, *, is_wiring=False):
+    """Return where a module reads another object's part. The wiring may, but not the node's own machinery."""
+    pairs = {("node", "parts"), ("node", "raft")} | (set() if is_wiring else parts)
+    return [ast.unparse(each) for each in nodes_of(tree, ast.Attribute) if (last_name(each.value), each.attr) in pairs]
+
+
+def test_nothing_reaches_into_the_parts_of_another_object():
+    parts = find_parts(trees_in("kv", "node", "service").values())
+    assert {("shards", "local"), ("machine", "table"), ("diagnostics", "settings")} <= parts
+    trees = trees_in(*ABOVE_A_NODE).items()
+    assert not {path: found for path, tree in trees if (found := reaches_in(tree, parts, is_wiring=path in WIRING))}
+
+
+def test_the_checks_of_the_boundary_can_fail():
+    tree = ast.parse("""
+import fastkv.raft.log
+from fastkv.node import Node, NodeStatus
+from fastkv.raft import Membership
+class Topology:
+    def __init__(self): ...
+class Shards:
+    def __init__(self):
+        self.topology, self.name = Topology(), ""
+class Reader:
+    def __init__(self, shards: Shards, topology: Topology, node: Node):
+        self._shards.topology.others, self._shards.name, topology.others, self.topology, node.raft
+""")
+    assert whole_node_in(tree) == {"Node"}
+    assert raft_in(tree) == ["fastkv.raft.log", "fastkv.raft.Membership"]
+    assert sorted(reaches_in(tree, find_parts([tree]))) == ["node.raft", "self._shards.topology"]
+    assert reaches_in(tree, find_parts([tree]), is_wiring=True) == ["node.raft"]
+
+
+# -- callbacks (docs/adr/0184) -----------------------------------------------------------------------------------------
+
+WIRED = "kv", "node", "storage", *ABOVE_A_NODE
+OF_ONE_REQUEST = {
+    "_cancel_watch", "_drained", "_on_body", "cancel_watch", "on_close", "on_drained", "on_end", "on_half_close",
+    "on_input", "produce",
+}  # fmt: skip
+"""These belong to one request or stream, and are set when that begins to wait for something."""
+SWITCHED = {"hold", "on_command", "on_idle", "on_script_command"}
+"""These are None unless a mode is on, such as MONITOR, so that compiled code makes no call otherwise."""
+COMPILED_SLOTS = {
+    "clock", "count_subscribers", "defer", "find_stored", "has_lease", "on_corrupt", "on_issue", "on_slow", "postpone",
+    "random_bits", "read_later", "server_commands",
+}  # fmt: skip
+"""Known exceptions: attributes of objects in `_core/`, which their owners set while the node is being built."""
+OTHERS = {"_is_executor_idle", "on_local_outcomes", "on_local_refusal", "on_release"}
+"""Known exceptions in the write paths."""
+
+
+def is_function(declaration):
+    return declaration.annotation is not None and ast.unparse(declaration.annotation).startswith("Callable[")
+
+
+def callbacks_of(tree):
+    """Return the names of the attributes that are declared as functions, or that store such a parameter."""
+    targets = [each.target for each in nodes_of(tree, ast.AnnAssign) if is_function(each)]
+    for constructor in constructors_in(tree):
+        functions = {each.arg for each in nodes_of(constructor, ast.arg) if is_function(each)}
+        targets += [target for target, value in assignments_in(constructor) if getattr(value, "id", "") in functions]
+    return {each.attr for each in targets if isinstance(each, ast.Attribute)}
+
+
+def constructors_in(tree):
+    return [each for each in nodes_of(tree, ast.FunctionDef) if each.name == "__init__"]
+
+
+def is_public_list_of_listeners(node):
+    return re.fullmatch(r"on_\w+|([a-z]+_)?listeners|holders", getattr(node, "attr", ""))
+
+
+def late_callbacks_in(tree, all_callbacks):
+    """Yield the name of each callback that is set after its object's construction, and of each late subscription."""
+    own = callbacks_of(tree)
+    early = {node for each in constructors_in(tree) for node in all_nodes(each)}
+    for each in nodes_of(tree, ast.Attribute):
+        if isinstance(each.ctx, ast.Store):
+            is_callback = last_name(each).startswith("on_") or each.attr in (own if is_of_self(each) else all_callbacks)
+            if is_callback and not (each in early and is_of_self(each)):
+                yield each.attr
+        elif each.attr == "append" and each not in early and is_public_list_of_listeners(each.value):
+            yield last_name(each.value)
+
+
+def test_no_callback_is_assigned_after_construction():
+    """A callback that is assigned later needs a default that does nothing, so nothing shows that it was forgotten."""
+    trees = trees_in(*WIRED, "_core")
+    stubs = [ast.parse(path.read_text()) for path in (PACKAGE / "_core").rglob("*.pyi")]
+    callbacks = {each.target.id for stub in stubs for each in nodes_of(stub, ast.AnnAssign) if is_function(each)}
+    callbacks = callbacks.union(*map(callbacks_of, trees.values()))
+    found = {name: path for path, tree in trees.items() for name in late_callbacks_in(tree, callbacks)}
+    allowed = OF_ONE_REQUEST | SWITCHED | COMPILED_SLOTS | OTHERS
+    assert not {name: path for name, path in found.items() if name not in allowed}
+
+
+def test_the_check_of_callbacks_can_fail():
+    tree = ast.parse("""
+class Queue:
+    def __init__(self, wake: Callable[[], None], log):
+        self._wake, self.size = wake, 0
+        self._wake = wake
+        self.admit: Callable[[], bool] = bool
+        log.on_change.append(self.clear)
+        log.on_gap = self.clear
+    def connect(self, other, wake):
+        other.admit, other.size = self.admit, 1
+        self._wake = wake
+        other.listeners.append(self.clear)
+""")
+    assert sorted(late_callbacks_in(tree, callbacks_of(tree))) == ["_wake", "admit", "listeners", "on_gap"]

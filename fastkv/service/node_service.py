@@ -83,7 +83,7 @@ class NodeService:
     ) -> None:
         self._node: NodeState = node
         self.config, self._links, self._time, self._submit = config, links, node.time, node.admin
-        self._wake = node.ingress.request_wake
+        self._wake, self._on_published = node.ingress.request_wake, listeners.on_published
         machine, engine = node.machine, node.commands.engine
         self.table, self.ranges = machine.table, machine.ranges
         """This node's applied state, for a read that `kv.confirm` or `scans.confirm_range` has allowed."""
@@ -129,7 +129,6 @@ class NodeService:
 
     def _create_messaging(self, config: NodeConfig, node: Node, listeners: ServiceListeners) -> None:
         encoded = self.encoded
-        self._on_published = listeners.on_published
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use. Their messages never wait, so no command overtakes them."""
         self.gaps = MessageGaps(
