@@ -18,10 +18,10 @@ _BY_DIRECTORY = {
     "node": "components dispatch interfaces maintenance node peers ready_handler state",
     "node/clocks": "cluster_time idle outages peer_clocks ticks",
     "node/cluster": "eligibility gossip hash_check members",
-    "node/redis": "command_leader command_path pending_batch",
+    "node/redis": "command_leader command_path pending_commands",
     "node/replication": "applier disk_budget lazy_apply persistence raft_io relay snapshot_install",
-    "node/requests": "admission auth_guard batching long_work pending_writes reads recent_reads sequencer "
-    "staleness watches write_path",
+    "node/requests": "admission auth_guard backpressure batching long_work native_path pending_batch proposals "
+    "proposer reads recent_reads sequencer staleness watches write_path",
     "raft": "conf_change election follower handlers leader leader_lease leader_state leader_transfer log messages "
     "deferred_followers progress promotion quorum raft read_index ready unstable",
     "server": "client_memory peer_frames peer_link scheduler stall_monitor ticker",

@@ -40,7 +40,12 @@ GUARANTEES = {
         "faults/test_self_repair.py::test_corruption_in_a_running_node_is_never_served",
     ],
     "An error says whether a write may have been applied": [NO_MAJORITY],
-    "Another node dies": [KILLED_LEADER, "common/test_failover.py::test_a_killed_follower_is_shown_and_catches_up"],
+    "Another node dies": [
+        KILLED_LEADER,
+        "common/test_failover.py::test_an_election_is_only_a_pause_for_the_clients_of_other_nodes",
+        "common/test_failover.py::test_a_killed_follower_is_shown_and_catches_up",
+        "sim/test_lab_failover.py::test_an_election_is_only_a_pause",
+    ],
     "The client's node dies": [
         "common/test_failover.py::test_a_rolling_restart_ends_no_login_and_fails_no_write_of_the_library",
         "redis/clients/test_libraries.py::test_clients_resume_and_lose_no_write",

@@ -269,7 +269,7 @@ groups:
             More than 1% of writes are failing with server-side errors.
             What to do: check the code label of fastkv_requests_total. NO_LEADER: see FastkvNoLeader. NO_SPACE: see
             FastkvDiskFull. OVERLOADED: the disks cannot keep up; send fewer or larger writes, or use faster disks.
-            OUTCOME_UNKNOWN: leadership changes while writes are in flight; see FastkvLeaderFlapping.
+            OUTCOME_UNKNOWN: writes time out before a majority has them; see FastkvNoLeader.
           runbook: "docs/failures.md#fastkvwritesfail"
 
       - alert: FastkvStateDiffers

@@ -32,6 +32,8 @@ class Capabilities:
         """Sites confirm entries and merge their users, and a shard that has gone back before a split yields."""
         self.revision_clock: Final = version >= 12
         """The first membership of a restored cluster can skip revisions."""
+        self.tagged_batches: Final = version >= 12
+        """A forwarded batch names its origin in the log, so that it can be repeated, and outlasts an election."""
         self.timed_epochs: Final = version >= TIMED_EPOCHS_MIN_VERSION
         """A promotion's epoch and revisions follow from its time."""
 

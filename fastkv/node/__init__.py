@@ -3,7 +3,7 @@
 * `node.Node` schedules the work. Requests and peer messages go in, and each synchronous *iteration* produces frames and
   responses. `components` wires the parts, `dispatch` routes the frames of `peers`, and `maintenance` has the periodic
   work.
-* `requests/` takes writes, reads and watches to their results, and `redis/` does so for Redis commands.
+* `requests/` takes writes, reads and watches to their results, and `redis/` adds what only Redis commands need.
 * `ready_handler` and `replication/` execute Raft's work, `cluster/` follows the members, and `clocks/` keeps
   the time.
 * `state` is what the layers above may ask a node, and `status` reports all of it as plain values. `readiness` decides

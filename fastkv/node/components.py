@@ -37,14 +37,16 @@ from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.replication.snapshots import SnapshotFetcher, SnapshotServer
 from fastkv.node.requests.admission import AdmissionControl
 from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.backpressure import Backpressure
 from fastkv.node.requests.batching import WriteBatcher
 from fastkv.node.requests.long_work import LongWork
+from fastkv.node.requests.native_path import NativePath
+from fastkv.node.requests.proposer import Proposer
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.recent_reads import RecentReads
 from fastkv.node.requests.sequencer import Sequencer
 from fastkv.node.requests.staleness import StalenessTracker
 from fastkv.node.requests.watches import WatchRegistry
-from fastkv.node.requests.write_path import WritePath
 from fastkv.node.shard_log import ShardLog
 from fastkv.raft import Membership, Raft
 from fastkv.storage.interfaces import LogStore
@@ -122,10 +124,21 @@ class Components:
         )
         self.guard = AuthGuard(raft, machine, host.listeners.on_auth_change)
         self.batcher = WriteBatcher(raft, self.ingress, self.guard)
-        self.sequencer = Sequencer(parameters, raft, machine, self.ingress)
-        self.writes = WritePath(parameters, raft, machine, host.transport, self.time, self.guard, self.sequencer)
+        self.backpressure = Backpressure(parameters, raft, machine)
+        self.sequencer = Sequencer(parameters, raft, machine, self.ingress, on_release=self._writes_released)
+        self.proposer = Proposer(
+            parameters, raft, machine, host.transport,
+            time=self.time, guard=self.guard, sequencer=self.sequencer, backpressure=self.backpressure,
+        )  # fmt: skip
+        self._origin = raft.rng.getrandbits(62)
+        self.writes = NativePath(
+            parameters, raft, machine, host.transport, self.ingress, self.proposer,
+            guard=self.guard, backpressure=self.backpressure, origin=self._origin,
+        )  # fmt: skip
         self.admin = Admin(parameters, raft, machine, host.transport, self.guard)
-        self.shard = ShardLog(raft, machine, self.time, self.guard, self.writes, self.ingress, self.ticks)
+        self.shard = ShardLog(
+            raft, machine, self.time, self.guard, self.proposer, self.backpressure, self.ingress, self.ticks
+        )
         self.versions = VersionTracker(
             parameters, raft, self.gossip, self.members, tuple(machine.own_limits), host.wall_ms,
             self.shard.is_splitting,
@@ -169,12 +182,13 @@ class Components:
         ingress.has_lease = self.reads.has_lease if parameters.redis_lease_reads else None
         self.command_leader = CommandLeader(
             parameters, raft, machine, host.transport, ingress,
-            time=self.time, guard=self.guard, writes=self.writes, gossip=self.gossip, sequencer=self.sequencer,
-            batcher=self.batcher,
+            time=self.time, guard=self.guard, backpressure=self.backpressure, gossip=self.gossip,
+            sequencer=self.sequencer, batcher=self.batcher, origin=self._origin,
+            on_local_refusal=self._commands_refused, on_local_outcomes=self._commands_answered,
         )  # fmt: skip
         self.commands = CommandPath(
             parameters, raft, machine, host.transport, ingress, self.command_leader,
-            listeners=listeners, guard=self.guard, writes=self.writes, clock=host.clock,
+            listeners=listeners, guard=self.guard, origin=self._origin, clock=host.clock,
         )  # fmt: skip
         self.pop_recovery = PopRecovery(
             parameters, raft, machine, ingress, self.outbox, gossip=self.gossip, run=self.time.read_clocks().run
@@ -189,7 +203,8 @@ class Components:
         )
         self.admission = AdmissionControl(
             raft, self.ingress, self.commands.engine.limiter, machine, self.log,
-            budget=self.disk_budget, writes=self.writes, hash_checker=self.hash_checker, gossip=self.gossip,
+            budget=self.disk_budget, writes=self.writes, backpressure=self.backpressure,
+            hash_checker=self.hash_checker, gossip=self.gossip,
         )  # fmt: skip
         self.readiness = ReadinessTracker(
             raft, machine, host.transport,
@@ -201,6 +216,15 @@ class Components:
         )  # fmt: skip
 
     # -- changes that concern several components -----------------------------------------------------------------------
+
+    def _writes_released(self) -> None:
+        self.proposer.route_waiting()
+
+    def _commands_refused(self, batch_id: int, executed: int, status: int) -> None:
+        self.commands.handle_refusal(batch_id, executed, status)
+
+    def _commands_answered(self, outcomes: bytes) -> None:
+        self.commands.deliver(outcomes)
 
     def _membership_committed(self) -> None:
         self.members.committed(Membership.decode(self.machine.membership))
@@ -219,8 +243,8 @@ class Components:
             self.staleness.discard_marks()
             self.readiness.discard_round()
             self.reads.refuse_all(Status.NO_LEADER)     # a read index may be beyond the end of the new log
-            for peer in self.raft.peers:        # the old leader's reply would acknowledge a write that may be lost
-                self.writes.peer_lost(peer)
+            self.writes.promoted()
+            self.commands.promoted()
         if is_superseded != self._was_superseded:
             self._was_superseded = is_superseded
             self.admission.update(self.ticks.now)
@@ -254,10 +278,9 @@ class Components:
         """Reject the requests that were authorized under the previous permissions; see `auth_guard`."""
         if not self.guard.load_change():        # first: a refused client may send its next request immediately
             return
+        self.writes.auth_changed()
         self.commands.auth_changed()
         if self.guard.auth_required:
-            self.ingress.refuse_open_writes(Status.OVERLOADED)      # they would get the new version's stamp
-            self.writes.refuse_waiting(Status.OVERLOADED)
             self.reads.refuse_all(Status.OVERLOADED)
             self.watches.close()
 
@@ -272,6 +295,7 @@ class Components:
         self.time.applied(self.machine.applied_term)
         self.watches.restart()
         self._membership_committed()
+        self.writes.installed()
         self.commands.installed()
         self.auth_changed()
         self._shard_changed()

@@ -67,15 +67,15 @@ def _handle_other_frame(node: Node, node_id: str, opcode: int, code: int, reques
     parts = node.parts
     now = parts.ticks.request_now
     if opcode == Opcode.FORWARD:
-        refuse = parts.ingress.refuse_writes
-        parts.writes.handle_forward(node_id, request_id, decode_forward(body), now, refuse, stamp=code)
+        parts.proposer.receive(node_id, request_id, decode_forward(body), code, parts.ingress.refuse_writes, now)
     elif opcode == Opcode.FORWARD_REPLY:
         if not parts.raft.is_superseded:        # otherwise the write may be lost, and `follow_epoch` says so
-            parts.writes.handle_forward_reply(node_id, request_id, code, body)
+            parts.writes.handle_reply(node_id, request_id, code, body)
     elif opcode == Opcode.EXECUTE:
         parts.command_leader.receive(node_id, decode_execute(request_id, code, body), now)
     elif opcode == Opcode.EXECUTE_REPLY:
-        parts.commands.handle_reply(request_id, code, body)
+        if not parts.raft.is_superseded:
+            parts.commands.handle_reply(request_id, code, body)
     elif opcode == Opcode.PEER_STATUS:
         node.peers.handle_status(node_id, body)
     elif opcode == Opcode.RECENT_READS:

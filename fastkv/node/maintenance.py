@@ -56,7 +56,7 @@ class Maintenance:
         ticks = parts.ticks
         parts.watches.tick(passed, has_leader=bool(parts.raft.leader))
         parts.long_work.follow_forwards(max(parts.writes.largest_sent_bytes, parts.commands.largest_sent_bytes))
-        parts.writes.expire(ticks.request_now)
+        parts.writes.tick(ticks.request_now)
         parts.reads.expire(ticks.request_now)
         parts.commands.tick(ticks.request_now, ticks.now)
         parts.pop_recovery.tick(ticks.now)

@@ -144,6 +144,7 @@ class Node(NodeState):
             self._take_writes()
         if may_resume:
             parts.applier.apply_pending()
+            parts.writes.advance(parts.ticks.request_now)
             self.commands.ingress.resume_reads()
         if may_resume or pending & _COMMANDS or parts.command_leader.can_run:
             self.commands.advance(parts.ticks.request_now)
@@ -317,8 +318,6 @@ class Node(NodeState):
         parts = self.parts
         self.ingress.refuse_writes = Status.SHUTTING_DOWN
         self.ingress.refuse_reads = Status.SHUTTING_DOWN
-        self._take_writes()
-        self.ingress.refuse_open_writes(Status.SHUTTING_DOWN)
         self.commands.stop()
         parts.writes.stop()
         parts.admin.stop()

@@ -32,7 +32,7 @@ class Peers:
             parts.time.handle_status(node_id, status.time, status.clocks)
         parts.long_work.handle_status(node_id, status, now)
         self.advance_bootstrap()
-        if status.disk_state or parts.writes.refuses_growth or parts.writes.is_paused:
+        if status.disk_state or parts.backpressure.refuses_growth or parts.backpressure.is_paused:
             parts.admission.update(now)
 
     def broadcast_status(self) -> None:
@@ -108,6 +108,7 @@ class Peers:
         """Handle a new link and schedule a status. Return False if the peer is not that member: drop the link."""
         if not self._parts.members.linked(node_id, disk):
             return False
+        self._parts.writes.peer_linked(node_id)
         self._parts.commands.peer_linked(node_id)
         self.broadcast_status_soon()
         return True

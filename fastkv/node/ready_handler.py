@@ -37,7 +37,7 @@ class ReadyHandler:
             parts.reads.failed(context)
         if ready.leadership is not None:
             self.leadership = ready.leadership
-            parts.writes.leadership_changed()
+            parts.proposer.leadership_changed()
             parts.ingress.request_wake()
         if ready.snapshot_wanted and not parts.installer.busy:
             self._fetch_snapshot(ready.snapshot_wanted)

@@ -14,7 +14,8 @@ from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.ticks import Ticks
 from fastkv.node.replication.log_inspect import read_page
 from fastkv.node.requests.auth_guard import AuthGuard
-from fastkv.node.requests.write_path import WritePath
+from fastkv.node.requests.backpressure import Backpressure
+from fastkv.node.requests.proposer import Proposer
 from fastkv.raft import LEADER, Membership, NotLeader, Overloaded, Raft, Transferring
 from fastkv.wire.shards import Entries
 
@@ -38,14 +39,15 @@ class ShardLog:
     """Changes the shard record, and copies entries and users from other shards."""
 
     def __init__(
-        self, raft: Raft, machine: StateMachine, time: ClusterTime, guard: AuthGuard, writes: WritePath,
-        ingress: Ingress, ticks: Ticks,
+        self, raft: Raft, machine: StateMachine, time: ClusterTime, guard: AuthGuard, proposer: Proposer,
+        backpressure: Backpressure, ingress: Ingress, ticks: Ticks,
     ) -> None:  # fmt: skip
         self._raft = raft
         self._machine = machine
         self._time = time
         self._guard = guard
-        self._writes = writes
+        self._proposer = proposer
+        self._backpressure = backpressure
         self._ingress = ingress
         self._ticks = ticks
         self._checked: Slots | None = None
@@ -130,7 +132,7 @@ class ShardLog:
 
     def copy(self, batch: EntryBatch, first_index: int, done: Done) -> None:
         """Replay entries of the standby's source."""
-        if self._writes.refuses_growth:
+        if self._backpressure.refuses_growth:
             done(Status.NO_SPACE)
         else:
             self._submit(copy_entries(batch, first_index), done)
@@ -139,7 +141,7 @@ class ShardLog:
         def applied(status: int, results: bytes) -> None:
             done(status or int.from_bytes(results[:2], "little"))
 
-        self._writes.submit_own(batch, applied, self._ticks.request_now)
+        self._proposer.submit_own(batch, applied, self._ticks.request_now)
         self._ingress.request_wake()
 
     def copy_users(self, version: int, document: bytes) -> None:

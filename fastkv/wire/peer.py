@@ -9,7 +9,7 @@ from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
+from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.append_entries import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
@@ -24,6 +24,9 @@ _encode_raft: Final = encode_raft
 _parse_raft: Final = parse_raft
 
 FORWARD_HEADER: Final = struct.Struct("<IIQ")
+RESULTS_HEADER: Final = struct.Struct("<I")
+BATCH_MISSING: Final = int(Status.TIMEOUT)
+"""The code of a FORWARD_REPLY that asks for a tagged batch, because a later one has arrived first."""
 REFERENCE_HEADER: Final = struct.Struct("<QQ")
 
 # The codes of a RELAY frame.
@@ -104,10 +107,11 @@ def decode_reference(sender: str, receiver: str, body: bytes) -> tuple[Message, 
     return message, last_index, last_term
 
 
-def encode_forward(forward_id: int, batch: EntryBatch, stamp: int = 0) -> bytes:
+def encode_forward(batch_id: int, batch: EntryBatch, stamp: int = 0, tag: bytes = b"") -> bytes:
     """Encode a batch of client commands for the leader. `stamp` identifies the auth rules that permitted it."""
-    body = FORWARD_HEADER.pack(batch.count, batch.nbytes, batch.checksum) + batch.data
-    return encode_frame(Opcode.FORWARD, 0, stamp, forward_id, body)
+    body = tag + batch.data
+    body = FORWARD_HEADER.pack(batch.count + bool(tag), len(body), xxh3_64_intdigest(body)) + body
+    return encode_frame(Opcode.FORWARD, 0, stamp, batch_id, body)
 
 
 def decode_forward(body: bytes) -> EntryBatch:
@@ -124,6 +128,19 @@ def decode_forward(body: bytes) -> EntryBatch:
     batch = EntryBatch(body[FORWARD_HEADER.size :], count, checksum)
     batch.check_commands(len(body))     # the forwarding node has checked limits.value_bytes
     return batch
+
+
+def encode_forward_reply(batch_id: int, status: int, first: int | None, results: list[bytes]) -> bytes:
+    """Encode a refusal, or results. Those of a tagged batch name the position of the `first`; others pass None."""
+    body = b"".join(results if first is None else [RESULTS_HEADER.pack(first), *results])
+    return encode_frame(Opcode.FORWARD_REPLY, 0, status, batch_id, body)
+
+
+def decode_forward_reply(body: bytes) -> tuple[int, bytes]:
+    """Return the position of a tagged batch's first result, and the results. Raises ValueError if it is truncated."""
+    if len(body) < RESULTS_HEADER.size:
+        raise ValueError(f"invalid FORWARD_REPLY body of {len(body)} bytes: truncated header")
+    return RESULTS_HEADER.unpack_from(body)[0], body[RESULTS_HEADER.size :]
 
 
 # -- snapshots ---------------------------------------------------------------------------------------------------------

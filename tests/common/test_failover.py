@@ -9,8 +9,11 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 import fastkv
+from fastkv._core.codes import Kind, Opcode, Status
+from fastkv._core.log.command import encode_command
 from fastkv.chaos.local.polling import eventually
 from fastkv.errors import NotDone, OutcomeUnknown
+from tests.api.binary.raw import RawClient
 from tests.e2e.load import Writers
 from tests.framework.apis import APIS, HAS_ETCD, Binary, Redis, every_api
 from tests.framework.clients import binary_client, binary_options
@@ -20,10 +23,11 @@ pytestmark = pytest.mark.integration
 
 
 @contextmanager
-def checked_writes(cluster):
+def checked_writes(cluster, *, survivors=()):
     """Put new keys through each API and node, and afterwards compare each node's keys with the clients' outcomes.
 
-    Yields a function that waits until each client of the given nodes has had more writes acknowledged.
+    Yields a function that waits until each client of the given nodes has had more writes acknowledged. With
+    `survivors`, only those nodes have clients, and no write may fail.
     """
     prefix, stop, unknown = f"{time.monotonic_ns()}/", threading.Event(), set()
 
@@ -33,9 +37,11 @@ def checked_writes(cluster):
                 client.put(key := f"{prefix}{client}/{number}", key.encode())
                 acknowledged[client].append(key)
             except OutcomeUnknown:
+                assert not survivors
                 assert not isinstance(client, Binary), "its session resolves the outcome"
                 unknown.add(key)
             except NotDone:
+                assert not survivors
                 assert not isinstance(client, Binary), "it retries"
             if stop.wait(0.1):
                 return
@@ -44,7 +50,7 @@ def checked_writes(cluster):
         goals = [(keys, len(keys) + 2) for client, keys in acknowledged.items() if client.node in nodes]
         eventually(lambda: any(w.done() for w in writers) or all(len(keys) >= goal for keys, goal in goals))
 
-    with every_api(*cluster) as clients, ThreadPoolExecutor(len(clients)) as pool:
+    with every_api(*survivors or cluster) as clients, ThreadPoolExecutor(len(clients)) as pool:
         acknowledged = {client: [] for client in clients}
         writers = [pool.submit(write, client) for client in clients]
         try:
@@ -82,6 +88,49 @@ def test_acknowledged_writes_survive_a_killed_leader(tmp_path):
         leader.kill()
         wait([node for node in cluster if node.running])
         leader.start()
+
+
+@contextmanager
+def pipelined_increments(node):
+    """Increment a key without a session and without waiting for replies. Afterwards, the n-th reply must be n."""
+    client, stop, key = RawClient(node), threading.Event(), f"counter-{time.monotonic_ns()}"
+    body = encode_command(Kind.ENTRY_INCR, key.encode(), (1).to_bytes(8, "little"))
+
+    def send():
+        count = 0
+        while not stop.wait(0.01):
+            client.send(Opcode.INCR, body, count := count + 1)
+            client.stream.flush()
+        return count
+
+    with client.stream, ThreadPoolExecutor(1) as pool:
+        sending = pool.submit(send)
+        try:
+            yield
+        finally:
+            stop.set()
+        replies = [client.receive() for _ in range(sending.result())]
+    counts = [(status, int.from_bytes(reply[8:], "little")) for status, reply in replies]
+    assert counts == [(Status.OK, number + 1) for number in range(len(replies))]
+    assert node.get(key)[1]["value"] == str(len(replies))
+
+
+@pytest.mark.e2e
+def test_an_election_is_only_a_pause_for_the_clients_of_other_nodes(tmp_path):
+    limits = {"request_timeout_ms": 60_000, "leader_wait_ms": 60_000}       # an election is slow on a busy machine
+    settings = {"raft": {"election_timeout_ms": 400}, "limits": limits}
+    with running_cluster(tmp_path, settings=settings, etcd=HAS_ETCD) as cluster:
+        for is_killed in (False, True):
+            leader = cluster.leader()
+            survivors = [node for node in cluster if node is not leader]
+            with checked_writes(cluster, survivors=survivors) as wait, pipelined_increments(survivors[0]):
+                if is_killed:
+                    leader.kill()
+                    wait(survivors)
+                    leader.start()
+                else:       # the writes are forwarded, and never answered
+                    with paused(leader):
+                        wait(survivors)
 
 
 def test_a_killed_follower_is_shown_and_catches_up(hasty):

@@ -4,7 +4,8 @@ from typing import Any
 
 import orjson
 
-from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
+from fastkv._core.codes import FRAME_HEADER_BYTES, Kind, Opcode
+from fastkv.model.raft_log_types import Segment
 from fastkv.node.dispatch import handle_frame
 from fastkv.raft import Message
 from fastkv.raft.conf_change import MembershipHistory
@@ -51,6 +52,15 @@ def append(bench: Bench, *entries: tuple[int, bytes], commit: int = 0) -> None:
     log = bench.node.raft.log
     segments = [segment(log.last_index + 1, *entries)]
     bench.receive(Message(APPEND, "node-2", "node-1", 1, log.last_index, log.last_term, commit, segments=segments))
+
+
+def begin_term(bench: Bench, leader: str, term: int, *, after: int | None = None) -> None:
+    """Commit a new leader's first entry. It replaces those `after` an index; by default, it follows the whole log."""
+    log = bench.node.raft.log
+    index = log.last_index if after is None else after
+    first = Segment(index + 1, term, segment(1, (Kind.NOOP, b"")).batch)
+    bench.receive(Message(APPEND, leader, "node-1", term, index, log.term(index), index + 1, segments=[first]))
+    bench.sync()
 
 
 def forward(bench: Bench, *entries: tuple[int, bytes], stamp: int = 0) -> None:

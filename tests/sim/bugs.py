@@ -34,10 +34,12 @@ from fastkv.node.readiness import ReadinessTracker
 from fastkv.node.redis.change_feed import ChangeFeed
 from fastkv.node.redis.command_leader import CommandLeader, _Origin
 from fastkv.node.redis.command_path import CommandPath
-from fastkv.node.redis.pending_batch import DONE, BlockedCommand, PendingBatch
+from fastkv.node.redis.pending_commands import BlockedCommand, PendingCommands
 from fastkv.node.redis.pop_recovery import PopRecovery
 from fastkv.node.replication.snapshots import SnapshotFetcher
-from fastkv.node.requests.pending_writes import ProposalQueue
+from fastkv.node.requests.native_path import NativePath
+from fastkv.node.requests.pending_batch import DONE
+from fastkv.node.requests.proposer import _Origin as NativeOrigin
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.requests.sequencer import Sequencer
 from fastkv.node.requests.watches import Watch, WatchFilter, WatchRegistry
@@ -232,12 +234,24 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(leader, "replicate", replicate_and_answer)
 
 
-@bug("unknown-as-not-done", "writes that a deposed leader had appended are said not to have been done")
+@bug("unknown-as-not-done", "writes that may be in a log are said not to have been done when they time out")
 def _() -> AbstractContextManager[Any]:
-    fail_all = ProposalQueue.fail_all
-    return mock.patch.object(
-        ProposalQueue, "fail_all", lambda self, applied_index, status: fail_all(self, applied_index, Status.NO_LEADER)
-    )
+    return mock.patch.object(NativePath, "_give_up", lambda self, pending: self._fail(pending, Status.NO_LEADER))
+
+
+@bug("tag-overlooked", "a follower does not find its writes in the log, and sends them to the next leader again")
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(NativePath, "_find_tagged", return_value=None)
+
+
+@bug("forward-duplicates", "the leader appends a forwarded batch again when its frame is repeated")
+def _() -> AbstractContextManager[Any]:
+    admit = NativeOrigin.admit
+
+    def admit_again(self: NativeOrigin, batch_id: int, floor: int) -> bool:
+        return admit(self, batch_id, floor) or (batch_id == self.last_id and batch_id not in self.refusals)
+
+    return mock.patch.object(NativeOrigin, "admit", admit_again)
 
 
 @bug("sessions-not-in-snapshot", "a snapshot leaves out the clients' sessions")
@@ -548,7 +562,7 @@ def _() -> AbstractContextManager[Any]:
 def _() -> AbstractContextManager[Any]:
     send = CommandPath._send
 
-    def send_and_fail(self: CommandPath, pending: PendingBatch, *, is_first: bool = False) -> bool:
+    def send_and_fail(self: CommandPath, pending: PendingCommands, *, is_first: bool = False) -> bool:
         is_sent = send(self, pending, is_first=is_first)
         if isinstance(pending, BlockedCommand) and pending.is_cancelled and pending.state is not DONE:
             self._fail(pending, Unexecuted.CANCELLED)

@@ -17,6 +17,7 @@ from typing import Any
 
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import DecodedCommand, decode_command, encode_command
+from fastkv._core.log.entry import BatchBuilder
 from fastkv.chaos.operations import FOREVER
 from fastkv.raft.messages import KIND_NAMES
 from fastkv.version import PROTOCOL_VERSION
@@ -261,6 +262,19 @@ class Lab(World):
         put = Put(encode_command(Kind.ENTRY_PUT, key or b"k%d" % (self._puts % KEYS), value))
         self._submit(put, at)
         return put
+
+    def append(self, leader: Machine, count: int) -> None:
+        """Let a leader append entries of its own, which no node sends again if another leader replaces them."""
+        node, builder = leader.process.node, BatchBuilder()
+        for _ in range(count):
+            self._puts += 1
+            builder.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"own", b"value-%d" % self._puts))
+
+        def propose() -> None:
+            node.raft.propose(builder.take())
+            node.ingress.request_wake()
+
+        leader.process.later(0, propose)
 
     def _submit(self, put: Put, at: Machine | None = None) -> None:
         if at is None and not self.reachable:

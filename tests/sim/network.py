@@ -1,19 +1,26 @@
 """The simulated network. It delays every frame, may drop, duplicate or reorder frames, and may break links.
 
 As with TCP, a frame reaches the right process intact or not at all, and a sender eventually notices a broken link.
-Unlike TCP, a working link may drop, duplicate and reorder the frames of Raft and of Redis commands. Other forwarded
-batches are never duplicated: TCP does not do that, and no higher layer guards against it.
+Unlike TCP, a working link may drop, duplicate and reorder frames. It does not duplicate those that no higher layer
+guards against, such as a forwarded batch without a tag.
 """
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
-from fastkv._core.codes import Opcode
+from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
+from fastkv.wire.peer import decode_forward
 from tests.sim.events import MS, Events
 
 DUPLICABLE = frozenset({Opcode.RAFT, Opcode.APPEND, Opcode.RELAY, Opcode.EXECUTE, Opcode.EXECUTE_REPLY})
 Link = tuple[str, str]
+
+
+def _is_duplicable(frame: bytes) -> bool:
+    if frame[4] == Opcode.FORWARD:
+        return decode_forward(frame[FRAME_HEADER_BYTES:]).tag is not None
+    return frame[4] in DUPLICABLE
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +98,7 @@ class Network:
             self.lost += 1
             return
         self._arrives_later(sender, receiver, host, frame)
-        if conditions.duplicate and frame[4] in DUPLICABLE and random() < conditions.duplicate:
+        if conditions.duplicate and _is_duplicable(frame) and random() < conditions.duplicate:
             self._arrives_later(sender, receiver, host, frame)
 
     def _arrives_later(self, sender: str, receiver: str, host: Host, frame: bytes) -> None:

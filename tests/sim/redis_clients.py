@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
-from fastkv.node.redis.pending_batch import BlockedCommand
+from fastkv.node.redis.pending_commands import BlockedCommand, PendingCommands
 from tests.reference.effects import HEADER, decode_effects
 from tests.sim.events import MS
 from tests.sim.oracle import Violation
@@ -85,7 +85,7 @@ class Batches:
         path = process.node.commands
         if process not in self._observed:
             self._observed.add(process)
-            path._leader.on_local_outcomes = partial(self._note_unlogged, process, path._leader.on_local_outcomes)
+            path._leader._on_local_outcomes = partial(self._note_unlogged, process, path._leader._on_local_outcomes)
         for batch_id, pending in (path._active | path._blocked).items():
             self.attempts[path._origin, batch_id] = self.requests.get(pending.batch, [])    # or the node's own
 
@@ -238,7 +238,8 @@ class RedisClient:
         if first.may_block:
             self._blocking = path.block(batch, round(1000 * float(first.commands[0][-1])))
         elif is_alone:
-            path.submit(batch)
+            path._queue(PendingCommands(batch))
+            process.node.ingress.request_wake()
 
     def _prepare(self, process: Process, request: RedisRequest) -> tuple[list[Command], tuple[int, int] | None]:
         return request.commands, None

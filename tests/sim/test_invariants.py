@@ -12,9 +12,9 @@ from fastkv.kv.checkpointer import Checkpointer
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.redis.command_leader import CommandLeader
 from fastkv.node.redis.command_path import CommandPath
-from fastkv.node.requests.pending_writes import ForwardTable
+from fastkv.node.requests.native_path import NativePath
+from fastkv.node.requests.proposer import Proposer
 from fastkv.node.requests.sequencer import LogState
-from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import RaftLog
 from fastkv.raft.progress import Progress
 from fastkv.support.invariants import InvariantViolation
@@ -105,8 +105,8 @@ def add(field, amount):
 MISTAKES = {
     "match < next <= last index + 1": (Progress, "sent", add("next", 1000)),
     "the size is the segments' sum": (RaftLog, "evict", add("nbytes_in_memory", -1)),
-    "answered batches have freed their memory": (ForwardTable, "_remove", add("nbytes", 1)),
-    "batches that have left the queue have freed it": (WritePath, "_route_waiting", add("_waiting_bytes", 1)),
+    "the size of the batches is their sum": (NativePath, "_start_attempt", add("_nbytes", 1)),
+    "batches that have left the queue have freed it": (Proposer, "route_waiting", add("_waiting_bytes", 1)),
     "finished batches have freed their memory": (CommandPath, "_finish", add("_nbytes", 1)),
     "exactly a paused command pins the state": (CommandLeader, "_finish", lambda self: self._sequencer._move(PINNED)),
     "stored changes have freed their budget": (Checkpointer, "_checkpoint_done", add("_frozen_store_bytes", 1)),

@@ -18,7 +18,7 @@ import math
 
 import pytest
 
-from fastkv._core.codes import Status
+from fastkv._core.codes import Kind, Status
 from tests.marks import expect_mark
 from tests.seeds import seeds
 from tests.sim.events import MS
@@ -30,15 +30,21 @@ STEP_US = 40
 """Shorter than any frame's way: a test that looks so often sees a leader before anybody has heard from it."""
 
 
+def kinds(lab: Lab, first: int, last: int) -> list[int]:
+    return [entry.kind for _, entry in lab.oracle.applied[first - 1 : last]]
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_commands_are_committed_in_order(seed: int) -> None:
     lab = Lab(seed, nodes=5)
     leader = lab.ready()
     assert leader.process is not None
-    begin = leader.process.raft.log.last_index
-    for index in range(begin + 1, begin + 4):
-        assert not lab.appliers(index), "decided before it was submitted"
-        assert lab.agree() == [index]
+    last = leader.process.raft.log.last_index
+    for _ in range(3):
+        assert not lab.appliers(last + 1), "decided before it was submitted"
+        [index] = lab.agree()
+        assert kinds(lab, last + 1, index) in ([Kind.ENTRY_PUT], [Kind.NOOP, Kind.ENTRY_PUT]), "a tag, if forwarded"
+        last = index
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -102,7 +108,7 @@ def test_concurrent_commands_are_all_committed_in_one_term(seed: int) -> None:
     lab.wait(lambda: all(put.status is not None for put in puts), "answers")
     assert [put.status for put in puts] == [Status.OK] * len(puts)
     indexes = sorted(lab.index(put) for put in puts)
-    assert indexes == list(range(indexes[0], indexes[0] + len(puts)))
+    assert [kind for kind in kinds(lab, indexes[0], indexes[-1]) if kind != Kind.NOOP] == [Kind.ENTRY_PUT] * len(puts)
     assert {lab.oracle.applied[index - 1][0] for index in indexes} == {leader.term}
     lab.wait(lambda: len(lab.appliers(indexes[-1])) == 3, "all to apply them")
 
@@ -114,7 +120,7 @@ def test_a_rejoining_leader_discards_its_uncommitted_entries(seed: int) -> None:
     first = lab.ready()
     lab.agree()
     lab.cut(first)
-    lost = [lab.put(first) for _ in range(3)]
+    first_term, lost = first.term, [lab.put(first) for _ in range(3)]
     second = lab.one_leader()
     assert first.process is not None
     assert first.process.raft.log.last_index > len(lab.oracle.applied), "the first one has appended them"
@@ -124,8 +130,11 @@ def test_a_rejoining_leader_discards_its_uncommitted_entries(seed: int) -> None:
     lab.agree(on=2)
     lab.join(second)
     lab.agree(on=3)
-    assert not any(lab.index(put) for put in lost)
-    assert [put.status for put in lost] == [Status.OUTCOME_UNKNOWN] * 3
+    lab.wait(lambda: all(put.status is not None for put in lost), "answers")
+    for put in lost:        # its node may have sent it again, to a later leader
+        terms = [term for term, entry in lab.oracle.applied if entry.body == put.body]
+        assert first_term not in terms
+        assert len(terms) in {Status.OK: (1,), Status.OUTCOME_UNKNOWN: (0, 1)}.get(put.status, (0,))
 
 
 # -- fast backup -------------------------------------------------------------------------------------------------------
@@ -146,8 +155,7 @@ def append_in_vain(lab: Lab, pair: list[Machine], voter: Machine) -> None:
     [leader] = elected()
     lab.split(pair)
     last_index = leader.process.raft.log.last_index + IN_VAIN
-    for _ in range(IN_VAIN):
-        lab.put(leader)
+    lab.append(leader, IN_VAIN)
 
     def both_have_them() -> bool:
         held = [machine.disk.durable for machine in pair]

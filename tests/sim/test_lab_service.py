@@ -16,6 +16,7 @@ the log.
 
 from collections import Counter
 from typing import Any, NamedTuple
+from unittest import mock
 
 import pytest
 
@@ -25,6 +26,7 @@ from fastkv.chaos.operations import FOREVER
 from tests.reference.state_machine import State
 from tests.seeds import seeds
 from tests.sim.lab import LOG_LIMIT_BYTES, ORDERLY, SNAPSHOT_BYTES, SNAPSHOTS, UNRELIABLE, Lab
+from tests.sim.machine import Machine
 from tests.sim.network import RELIABLE
 
 pytestmark = pytest.mark.integration
@@ -200,7 +202,13 @@ def test_each_write_is_applied_once(seed: int, service: Service) -> None:
     """The log has some of them twice, where an answer was lost; the second time nothing happens."""
     tuning = SMALL if service.snapshots else {}
     lab = Lab(seed + 2, nodes=5, operations=(("put", 1),), session_limit=1000, **tuning)    # in 1 nobody lags enough
-    run(lab, service)
+    submit = Machine.submit
+
+    def lose_some_answers(self, opcode, body, deliver, db=0):
+        return submit(self, opcode, body, deliver if lab.rng.random() > 0.03 else lambda *_: None, db)
+
+    with mock.patch.object(Machine, "submit", lose_some_answers):
+        run(lab, service)
     commands = lab.commands()
     assert max(Counter(command.session for command in commands).values()) > 1, "none was sent again: that shows nothing"
     assert lab.snapshots_installed or not service.snapshots

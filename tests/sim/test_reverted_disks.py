@@ -64,8 +64,7 @@ def test_a_former_leader_with_a_longer_log_applies_none_of_its_replaced_entries(
     lab = Lab(seed, **ORDERLY)
     former = lab.ready()
     lab.cut(former)
-    for _ in range(30):
-        lab.put(former)
+    lab.append(former, 30)
     lab.pass_time(1)
     revert, length = take_snapshot(former), former.disk.durable.last_index
     lab.agree(on=2)

@@ -10,8 +10,8 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.model.shard_map import ShardRecord
 from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.requests.proposer import Proposer
 from fastkv.node.requests.reads import ReadPath
-from fastkv.node.requests.write_path import WritePath
 from fastkv.node.shard_log import ShardLog
 from fastkv.service.shards import changes, local
 from fastkv.service.shards.duties import Duties
@@ -98,7 +98,7 @@ BUGS = {
     "a standby's new member serves the reads from before its snapshot": (
         mock.patch.object(ReadPath, "refuse_all"), "lost write|early expiry", SLOW_JOINS,
     ),
-    "a standby takes writes": (as_if_active(WritePath, "_can_propose"), "diverged|lost write", {}),
+    "a standby takes writes": (as_if_active(Proposer, "_can_propose"), "diverged|lost write", {}),
     "a standby expires keys": (as_if_active(ClusterTime, "tick"), "diverged", {}),
     "an entry is copied twice": (mock.patch.object(ShardLog, "copy", copy_twice), "diverged|corrupt", {}),
     "any standby takes over": (mock.patch.object(Standby, "_is_chosen", return_value=True), "owners", {"rivals": 1}),

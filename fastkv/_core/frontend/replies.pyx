@@ -270,6 +270,16 @@ cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
     return count
 
 
+def skip_results(bytes results not None, Py_ssize_t count):
+    """Return encoded results without the first `count`. Raises ValueError if there are fewer."""
+    cdef Py_ssize_t at = 0, _
+    if count > count_results(results):
+        raise ValueError(f"cannot skip {count} results in {len(results)} bytes")
+    for _ in range(count):
+        at += RESULT_BYTES + <Py_ssize_t>load_u32(<const uint8_t*>results + at + 4)
+    return results[at:]
+
+
 cdef bytes TOO_MANY_KEYS_MESSAGE = b"too many keys for one request; nothing was changed, split it into parts"
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
     b"transaction too large: the limits are %d levels; %d comparisons and steps, or one for each %d bytes of"

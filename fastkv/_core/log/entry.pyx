@@ -2,16 +2,19 @@
 
 An entry is `u32 body length | u8 kind | u8 0 | u16 0 | body`, little-endian; a batch is a concatenation of entries. The
 same batch bytes are the payload of both the WAL record and the APPEND frame.
+
+A forwarded batch begins with a *tag*: a NOOP whose body is `u64 origin | u64 batch ID | u64 term | u64 floor`. It lets
+the origin find its writes in the log (`node/requests/native_path.py`), and changes no state.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy
+from libc.string cimport memcpy, memset
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport ENTRY_HEADER_BYTES, Kind, Status
-from fastkv._core.cursor cimport load_u32, store_u16, store_u32
+from fastkv._core.cursor cimport load_u32, load_u64, store_u16, store_u32, store_u64
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport parse_command, parse_session
 from fastkv._core.log.txn_codec cimport Requirements, check_command
@@ -25,6 +28,26 @@ from fastkv._core.log.command import InvalidCommand
 
 # Entry offsets are 32 bits wide.
 cdef Py_ssize_t MAX_BATCH_BYTES = 0xFFFF_FFFF
+
+cdef enum:
+    TAG_BYTES = 32
+    TAG_ENTRY_BYTES = 40
+
+
+cdef inline bint is_tag(const uint8_t* entry) noexcept nogil:
+    return entry[4] == Kind.NOOP and load_u32(entry) == TAG_BYTES
+
+
+def encode_tag(uint64_t origin, uint64_t batch_id, uint64_t term, uint64_t floor):
+    """Return a tag as an encoded entry."""
+    cdef uint8_t[TAG_ENTRY_BYTES] entry
+    memset(entry, 0, ENTRY_HEADER_BYTES)
+    store_u32(entry, TAG_BYTES)
+    store_u64(entry + 8, origin)
+    store_u64(entry + 16, batch_id)
+    store_u64(entry + 24, term)
+    store_u64(entry + 32, floor)
+    return (<char*>entry)[:TAG_ENTRY_BYTES]
 
 
 class Entry(NamedTuple):
@@ -104,6 +127,25 @@ cdef class EntryBatch:
             return None
         return self.data[ENTRY_HEADER_BYTES:]
 
+    @property
+    def tag(self):
+        """The arguments of `encode_tag` if the batch begins with a tag, otherwise None."""
+        cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(self.data)
+        if not self.count or not is_tag(at):
+            return None
+        return load_u64(at + 8), load_u64(at + 16), load_u64(at + 24), load_u64(at + 32)
+
+    def find_tag(self, uint64_t origin, Py_ssize_t start):
+        """Return the position and the batch ID of an origin's first tag from entry `start` on, or None."""
+        cdef const uint8_t* at
+        cdef Py_ssize_t i
+        self.index_entries()
+        for i in range(max(start, 0), self.count):
+            at = <const uint8_t*>PyBytes_AS_STRING(self.data) + self.offsets[i]
+            if is_tag(at) and load_u64(at + 8) == origin:
+                return i, load_u64(at + 16)
+        return None
+
     def slice(self, Py_ssize_t start, Py_ssize_t stop):
         """Return entries [start, stop), counted from 0, as a batch. Raises IndexError for an empty or invalid range."""
         if not 0 <= start < stop <= self.count:
@@ -147,7 +189,7 @@ cdef class EntryBatch:
     def check_commands(self, size_t value_limit_bytes):
         """Raise ValueError unless every entry is a valid client request: a command or a new session.
 
-        Values may have at most `value_limit_bytes`. Also sets `needs_time`.
+        A tag may precede them. Values may have at most `value_limit_bytes`. Also sets `needs_time`.
         """
         cdef const uint8_t* data = <const uint8_t*>PyBytes_AS_STRING(self.data)
         cdef const uint8_t* at
@@ -161,7 +203,7 @@ cdef class EntryBatch:
         cdef Py_ssize_t i, nbytes
         cdef int kind, status
         self.index_entries()
-        for i in range(self.count):
+        for i in range(1 if self.count > 1 and is_tag(data) else 0, self.count):
             at = data + self.offsets[i]
             body, nbytes = at + ENTRY_HEADER_BYTES, load_u32(at)
             kind = unwrap(&body, &nbytes, &user) if at[4] == Kind.ENTRY_AS_USER else at[4]

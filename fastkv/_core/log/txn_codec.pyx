@@ -408,7 +408,7 @@ def has_only_keep_alives(EntryBatch batch not None):
     """Return whether a batch of clients' writes only renews leases."""
     cdef const Operation* operation
     cdef Command command
-    for i in range(batch.count):
+    for i in range(0 if batch.tag is None else 1, batch.count):
         operation = read_entry(batch, i, &command)
         if operation == NULL or not is_keep_alive(operation, &command):
             return False

@@ -328,7 +328,7 @@ cdef class Table(Keyspace):
             if at[4] == Kind.ENTRY_EFFECTS:
                 if not has_few_effects(at + ENTRY_HEADER_BYTES, load_u32(at)):
                     return True
-            elif at[4] != Kind.ENTRY_PUT and at[4] != Kind.ENTRY_DELETE:
+            elif at[4] != Kind.ENTRY_PUT and at[4] != Kind.ENTRY_DELETE and at[4] != Kind.NOOP:
                 return True
             at += ENTRY_HEADER_BYTES + load_u32(at)
         return False

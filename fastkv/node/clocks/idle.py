@@ -10,8 +10,8 @@ from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.replication.snapshots import SnapshotFetcher
 from fastkv.node.requests.batching import WriteBatcher
+from fastkv.node.requests.native_path import NativePath
 from fastkv.node.requests.reads import ReadPath
-from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 
 LOADED_ITERATIONS: Final = 2
@@ -29,7 +29,7 @@ class IdleTracker:
         raft: Raft,
         machine: StateMachine,
         time: ClusterTime,
-        writes: WritePath,
+        writes: NativePath,
         reads: ReadPath,
         fetch: SnapshotFetcher,
         installer: SnapshotInstaller,
@@ -98,7 +98,7 @@ class IdleTracker:
     @property
     def busy(self) -> bool:
         """Whether any request is waiting for this node's response."""
-        return bool(len(self._writes) or self._reads.waiting or len(self._machine.long_reads)) or self._commands.busy
+        return self._writes.busy or self._reads.waiting or len(self._machine.long_reads) > 0 or self._commands.busy
 
     def sleep_ticks(self) -> int:
         """Return how many ticks the node may sleep if nothing happens; 1 while it has work."""

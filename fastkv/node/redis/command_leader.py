@@ -25,9 +25,9 @@ from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, Transport
 from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.backpressure import Backpressure
 from fastkv.node.requests.batching import WriteBatcher
 from fastkv.node.requests.sequencer import Sequencer
-from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import LEADER, Raft
 from fastkv.support.invariants import require
 from fastkv.wire.commands import Execute, encode_outcome, encode_refusal
@@ -78,7 +78,10 @@ class _Origin:
 
 
 class CommandLeader:
-    """Executes the batches of all nodes while this node leads."""
+    """Executes the batches of all nodes while this node leads.
+
+    `origin` is this node's own. Its outcomes and refusals need no frame, and go to the two `on_local_…` functions.
+    """
 
     def __init__(
         self,
@@ -90,10 +93,13 @@ class CommandLeader:
         *,
         time: ClusterTime,
         guard: AuthGuard,
-        writes: WritePath,
+        backpressure: Backpressure,
         gossip: Gossip,
         sequencer: Sequencer,
         batcher: WriteBatcher,
+        origin: int,
+        on_local_refusal: Callable[[int, int, int], None],
+        on_local_outcomes: Callable[[bytes], None],
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -101,7 +107,7 @@ class CommandLeader:
         self._transport = transport
         self._time = time
         self._guard = guard
-        self._writes = writes
+        self._backpressure = backpressure
         self._gossip = gossip
         self._sequencer = sequencer
         self._batcher = batcher
@@ -117,7 +123,7 @@ class CommandLeader:
         self._paused: Fiber | None = None
         self._origins: dict[int, _Origin] = {}
         """For the batches that may be repeated: those of other nodes, and blocking commands."""
-        self.own_origin = 0
+        self._own_origin = origin
         self._term = 0
         """The term in which this node leads, as of the last `follow_raft`; 0 if it does not lead."""
         self._stamps: set[int] = set()
@@ -136,8 +142,8 @@ class CommandLeader:
         """The last entry that the executor has created in this term."""
         self._needs_fiber = False
         """Whether the first job has proved long."""
-        self.on_local_refusal: Callable[[int, int, int], None] = lambda batch_id, executed, status: None
-        self.on_local_outcomes: Callable[[bytes], None] = lambda outcomes: None
+        self._on_local_refusal = on_local_refusal
+        self._on_local_outcomes = on_local_outcomes
 
     @property
     def busy(self) -> bool:
@@ -167,7 +173,7 @@ class CommandLeader:
             return self._can_propose
         if not (self._term and self._sequencer.is_drained and self.busy):
             return False
-        is_refused = self._ingress.refuse_writes != Status.OK or self._writes.is_behind
+        is_refused = self._ingress.refuse_writes != Status.OK or self._backpressure.is_behind
         return self._can_propose and self._time.can_propose and not is_refused
 
     @property
@@ -270,7 +276,7 @@ class CommandLeader:
         origin = self._origins.get(job.origin)
         refusal = (job.executed if executed is None else executed, int(status))
         if origin is None:
-            self.on_local_refusal(job.batch_id, refusal[0], refusal[1])
+            self._on_local_refusal(job.batch_id, refusal[0], refusal[1])
             return
         origin.jobs.pop(job.batch_id, None)
         if origin.node_id != self._raft.node_id:
@@ -283,7 +289,7 @@ class CommandLeader:
 
     def _send_refusal(self, origin: _Origin, origin_id: int, batch_id: int, refusal: tuple[int, int]) -> None:
         if origin.node_id == self._raft.node_id:
-            self.on_local_refusal(batch_id, refusal[0], refusal[1])
+            self._on_local_refusal(batch_id, refusal[0], refusal[1])
         else:
             self._transport.send(origin.node_id, encode_refusal(origin_id, batch_id, refusal[0], refusal[1]))
 
@@ -330,15 +336,15 @@ class CommandLeader:
                 return
             outcomes = self._confirmed.popleft()[1]
             self.applied(outcomes, is_logged=False)
-            self.on_local_outcomes(outcomes)
+            self._on_local_outcomes(outcomes)
 
     def _read_failed(self, term: int, outcomes: bytes, status: int) -> None:
         if term != self._term:
             return
-        for origin_id, batch_id, first, count, _ in split_outcomes(outcomes, (self.own_origin, *self._origins)):
+        for origin_id, batch_id, first, count, _ in split_outcomes(outcomes, (self._own_origin, *self._origins)):
             job = self._origins[origin_id].jobs.get(batch_id) if origin_id in self._origins else None
-            if job is None and count and origin_id == self.own_origin:
-                self.on_local_refusal(batch_id, first, Status.NOT_LEADER)
+            if job is None and count and origin_id == self._own_origin:
+                self._on_local_refusal(batch_id, first, Status.NOT_LEADER)
             elif job is not None and (count or (job.is_blocked and job is not self._executor.running)):
                 self._executor.unblock(job)
                 self._refuse(job, Status.NOT_LEADER, first)
@@ -361,7 +367,7 @@ class CommandLeader:
             sequencer.share()
         elif not sequencer.prepare(self._executor.overlay):
             sequencer.drain()
-        elif self._writes.is_behind:
+        elif self._backpressure.is_behind:
             sequencer.share()
         else:
             self._execute(now)
@@ -460,7 +466,7 @@ class CommandLeader:
         if executor.queued_bytes:
             if self._ingress.refuse_writes:
                 self._refuse_jobs(lambda job: not job.is_blocked, self._ingress.refuse_writes)
-            elif now - self._ran_at > self._max_wait_ticks:
+            elif self._backpressure.has_waited_out(self._ran_at + parameters.request_timeout_ticks, now):
                 self._refuse_jobs(lambda job: not job.is_blocked, Status.OVERLOADED)
         if now < self._recheck_at:
             return
@@ -473,14 +479,6 @@ class CommandLeader:
             abandoned.update([job for job in origin.jobs.values() if is_gone or job.heard_at < silent_since])
         if abandoned:
             self._refuse_jobs(lambda job: job in abandoned, Status.NOT_LEADER)
-
-    @property
-    def _max_wait_ticks(self) -> int:
-        """How long queued jobs wait. They are refused before their nodes would report an unknown outcome."""
-        parameters = self._parameters
-        if self._machine.checkpointer.is_stalled:      # like other writes; see `write_path`
-            return min(parameters.leader_wait_ticks, parameters.request_timeout_ticks) // 2
-        return parameters.request_timeout_ticks // 2
 
     def _is_gone(self, origin: _Origin, now: int, node_now: int) -> bool:
         if origin.node_id == self._raft.node_id or now - origin.heard_at <= self._parameters.status_expiry_ticks:

@@ -14,7 +14,7 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
-from fastkv.node.requests.write_path import WritePath
+from fastkv.node.requests.native_path import NativePath
 from fastkv.raft import Raft
 
 MIN_JOINED: Final = 3
@@ -38,7 +38,7 @@ class Applier:
         self,
         raft: Raft,
         machine: StateMachine,
-        writes: WritePath,
+        writes: NativePath,
         time: ClusterTime,
         installer: SnapshotInstaller,
         *,

@@ -17,7 +17,8 @@ from fastkv.kv.store import DiskFull, StoreFull, StoreUnavailable
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.replication.disk_budget import DiskBudget
-from fastkv.node.requests.write_path import WritePath
+from fastkv.node.requests.backpressure import Backpressure
+from fastkv.node.requests.native_path import NativePath
 from fastkv.raft import Raft, quorum
 from fastkv.storage.interfaces import LogStore
 
@@ -41,12 +42,14 @@ class AdmissionControl:
         log: LogStore,
         *,
         budget: DiskBudget,
-        writes: WritePath,
+        writes: NativePath,
+        backpressure: Backpressure,
         hash_checker: HashChecker,
         gossip: Gossip,
     ) -> None:
         self._raft, self._ingress, self._limiter, self._machine, self._log = raft, ingress, limiter, machine, log
         self._budget, self._writes, self._hash_checker, self._gossip = budget, writes, hash_checker, gossip
+        self._backpressure = backpressure
         self._last_alarm = self._logged = ""
         self.disk_state = 0
         """The `DiskState` of this node."""
@@ -71,7 +74,7 @@ class AdmissionControl:
                 f"the disk is full except for its reserve of {self._budget.reserve_bytes >> 20} MiB: writes that add "
                 "data are refused; delete data, or free space on the disk"
             )
-        if self._writes.refuses_growth:
+        if self._backpressure.refuses_growth:
             return (
                 f"the disk is full on {' and '.join(self._full_peers)}: writes that add data are refused; delete data, "
                 "or free space there"
@@ -145,7 +148,7 @@ class AdmissionControl:
         outgrown = [FULL for peer in self._full_peers if statuses[peer].is_mostly_store]
         if self.disk_full and self._budget.is_mostly_store and membership.votes(raft.node_id):
             outgrown.append(FULL)
-        self._writes.is_paused = self.needs_pause or any(statuses[peer].needs_pause for peer in states)
+        self._backpressure.is_paused = self.needs_pause or any(statuses[peer].needs_pause for peer in states)
         states[raft.node_id] = self.disk_state
         worst = max(states.values())
         if worst and membership.voters:
@@ -157,8 +160,9 @@ class AdmissionControl:
     def _limit_growth(self, state: int) -> None:
         budget = self._budget
         self._limiter.disk, self._limiter.disk_room_bytes = state, min(budget.usage.available_bytes // 3, sys.maxsize)
-        self._writes.refuses_growth = state >= FULL
-        self._writes.in_flight_limit_bytes = in_flight_bytes = self._machine.checkpointer.unstored_limit_bytes // 2
+        self._backpressure.refuses_growth = state >= FULL
+        in_flight_bytes = self._machine.checkpointer.unstored_limit_bytes // 2
+        self._backpressure.in_flight_limit_bytes = in_flight_bytes
         self._ingress.growth_limit_bytes = 0 if state >= FULL else in_flight_bytes
         if (state >= FULL or self._logged) and (problem := self.problem) != self._logged:
             self._logged = problem

@@ -38,7 +38,10 @@ class LogState(Enum):
 class Sequencer:
     """The order of proposals on a leader. `on_release` is called when held writes may be proposed."""
 
-    def __init__(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, ingress: Ingress) -> None:
+    def __init__(
+        self, parameters: NodeParameters, raft: Raft, machine: StateMachine, ingress: Ingress,
+        *, on_release: Callable[[], None],
+    ) -> None:  # fmt: skip
         self._parameters = parameters
         self._raft = raft
         self._machine = machine
@@ -46,7 +49,7 @@ class Sequencer:
         self._limit_bytes = min(MAX_OVERLAY_BYTES, raft.parameters.max_uncommitted_bytes // 2)
         self._state = LogState.SHARED
         self.is_shared = True
-        self.on_release: Callable[[], None] = lambda: None
+        self._on_release = on_release
         self._now = 0
         self._entered_at = 0
         """When `_state` last changed."""
@@ -107,7 +110,7 @@ class Sequencer:
         """Let the held writes into the log."""
         if self._state is not LogState.SHARED:
             self._move(LogState.SHARED)
-            self.on_release()
+            self._on_release()
 
     def _move(self, state: LogState) -> None:
         if state is not self._state:

@@ -1,332 +1,305 @@
-"""The write path: a batch is proposed locally, forwarded to the leader, or queued until there is a leader.
+"""The way of every write from its client's node to the leader and back. Each is executed at most once.
 
-A write is also queued while this node's store is lagging: checkpoints come in bursts, and a short wait is better than a
-rejection. A write that waits too long, or does not fit the queue, fails with OVERLOADED.
+A batch has an *origin*, which is the process that accepted it. It is sent, under a new ID, to the leader of one term,
+which alone may execute it. The log reveals its outcome to the origin even if that leader dies (docs/adr/0183):
 
-This module routes batches and their results. `pending_writes` tracks the batches that await a result.
+* The origin applies its entries, and delivers the replies. Usually the leader has already sent a copy.
+* The origin applies an entry of a later term first, or the leader refuses the batch. The requests without a reply were
+  then not executed and never will be, so the origin sends them again.
+
+Within a term, a batch may be repeated freely, because the leader ignores duplicates.
+
+Invariant: a write is reported as *not done* only if that is provable. Its outcome is unknown only if none of the above
+happens in time, if the node stops, or if the node may have missed the batch in the log.
+
+This module has the rules. `native_path` and `redis.command_path` add the two formats of a batch.
 """
 
-from collections import deque
-from collections.abc import Callable
+from operator import attrgetter
+from typing import Final
 
-from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.frontend.replies import Waiters
-from fastkv._core.log.entry import EntryBatch
-from fastkv._core.log.txn_codec import may_add_data
+from fastkv._core.codes import Status
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.redis.requests import Unexecuted
 from fastkv.kv.state_machine import StateMachine
-from fastkv.model.raft_log_types import Segment
-from fastkv.node.clocks.cluster_time import ClusterTime
-from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.interfaces import NodeParameters
 from fastkv.node.requests.auth_guard import OUTDATED_STAMP, AuthGuard
-from fastkv.node.requests.pending_writes import (
-    ForwardedBatch,
-    ForwardTable,
-    Proposal,
-    ProposalQueue,
-    RemoteReceiver,
-    ResultReceiver,
-    WaitingBatch,
-)
-from fastkv.node.requests.sequencer import Sequencer
-from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
+from fastkv.node.requests.pending_batch import DONE, NEVER, SENT, UNSENT, Attempt, BatchState, PendingBatch
+from fastkv.raft import Raft
 from fastkv.support.invariants import require
-from fastkv.wire.peer import encode_forward
+
+BY_AGE: Final = attrgetter("number")
 
 
-class WritePath:
-    """All writes that this node has accepted and not yet responded to."""
+class WritePath[Batch: PendingBatch]:
+    """The batches of one format that this node has accepted and not yet answered."""
 
     def __init__(
-        self,
-        parameters: NodeParameters,
-        raft: Raft,
-        machine: StateMachine,
-        transport: Transport,
-        time: ClusterTime,
-        guard: AuthGuard,
-        sequencer: Sequencer,
-    ) -> None:
+        self, parameters: NodeParameters, raft: Raft, machine: StateMachine, ingress: Ingress, guard: AuthGuard,
+        origin: int,
+    ) -> None:  # fmt: skip
         self._parameters = parameters
         self._raft = raft
         self._machine = machine
-        self._transport = transport
-        self._time = time
+        self._ingress = ingress
         self._guard = guard
-        self._sequencer = sequencer
-        sequencer.on_release = self._route_waiting
-        self._proposals = ProposalQueue()
-        self._forwards = ForwardTable(raft.rng.getrandbits(62))
-        self._waiting: deque[WaitingBatch] = deque()
-        self._waiting_bytes = 0
-        self._results = WriteBuffer()
-        self.refuses_growth = False
-        """Whether the leader refuses the batches that may add data, because a disk is full."""
-        self.is_paused = False
-        """Whether the leader lets writes wait, because a voter has no room for a longer log."""
-        self.in_flight_limit_bytes = 1 << 62
-        """Writes wait while the leader has more uncommitted bytes, which might not fit the disk or the memory."""
+        self._origin = origin
+        """The random number under which leaders know this process."""
+        self._last_id = 0
+        """The ID of the latest attempt."""
+        self._accepted = 0
+        """The number of batches so far."""
+        self._now = 0
+        """The requests' tick, as of the latest call that has passed it."""
+        self._nbytes = 0
+        """The size of the unfinished batches."""
+        self._applied_term = machine.applied_term
+        self._unsent: list[Batch] = []
+        self._active: dict[int, Batch] = {}
+        """The batches that have been sent, in the order of their IDs."""
         self.failed = 0
         """The number of writes that were rejected, or that failed with an unknown outcome."""
 
-    def __len__(self) -> int:
-        """Return the number of batches that are neither applied nor failed."""
-        return len(self._proposals) + len(self._forwards) + len(self._waiting)
-
     @property
-    def pending(self) -> int:
-        """The number of writes that are neither applied nor failed."""
-        waiting = sum(waiting.batch.count for waiting in self._waiting)
-        return self._proposals.entries(self._raft.applied_index) + self._forwards.entries + waiting
+    def busy(self) -> bool:
+        """Whether any request waits for its reply."""
+        return len(self._unsent) + len(self._active) > 0
 
     @property
     def is_retrying(self) -> bool:
-        """Whether a write waits for the next `expire`."""
-        return self._waiting_bytes > 0
+        """Whether any work waits for the next `tick`."""
+        return len(self._unsent) > 0
+
+    @property
+    def pending(self) -> int:
+        """The number of requests that wait for their replies."""
+        return sum([each.count - each.answered for each in [*self._unsent, *self._active.values()]])
 
     @property
     def largest_sent_bytes(self) -> int:
-        """The size of the largest forwarded batch that the leader has not answered."""
-        return self._forwards.largest_bytes
+        """The size of the largest batch that the leader has not answered."""
+        return max([len(each.data) for each in self._active.values()]) if self._active else 0
 
-    @property
-    def is_behind(self) -> bool:
-        """Whether writes wait for a store or a disk."""
-        state = self._raft.leader_state
-        if state is not None and (self.is_paused or state.uncommitted.nbytes > self.in_flight_limit_bytes):
-            return True
-        return self._machine.checkpointer.is_behind or (state is not None and self._machine.checkpointer.lags)
+    # -- what each format implements -----------------------------------------------------------------------------------
 
-    # -- routing -------------------------------------------------------------------------------------------------------
+    def _submit_locally(self, pending: Batch) -> None:
+        """Pass a new attempt to this node's own leader."""
+        raise NotImplementedError
 
-    def submit(self, batch: EntryBatch, waiters: Waiters, now: int) -> None:
-        """Accept a batch from local clients."""
-        if self._waiting and self._raft.leader and not self.is_behind and self._sequencer.is_shared:
-            self._route_waiting()       # queued batches go first
-        arrived = self._new_waiting_batch(batch, waiters, now)
-        arrived.stamp = self._guard.stamp
-        self._route(arrived)
+    def _transmit(self, pending: Batch, floor: int, is_first: bool) -> bool:
+        """Send the frame of an attempt, or return False. The leader must not start an ID below `floor`."""
+        raise NotImplementedError
 
-    def submit_own(self, batch: EntryBatch, done: Callable[[int, bytes], object], now: int) -> None:
-        """Accept entries that this leader has created, even on a standby. `done` receives a status and the results."""
-        receiver = RemoteReceiver("", 0, lambda _, __, status, results: done(status, results), missing=batch.count)
-        arrived = self._new_waiting_batch(batch, receiver, now)
-        arrived.stamp, arrived.is_own = self._guard.stamp, True
-        self._route(arrived)
+    def _refuse_open(self, status: int) -> None:
+        """Fail the writes that are still in the ingress."""
+        raise NotImplementedError
 
-    def _new_waiting_batch(self, batch: EntryBatch, waiters: Waiters | RemoteReceiver, now: int) -> WaitingBatch:
-        parameters = self._parameters
-        return WaitingBatch(batch, waiters, now + parameters.leader_wait_ticks, now + parameters.request_timeout_ticks)
+    # -- states --------------------------------------------------------------------------------------------------------
 
-    def _route(self, waiting: WaitingBatch) -> None:
-        """Propose the batch, forward it to the leader, or queue it until one of these is possible."""
-        raft = self._raft
-        is_leader = raft.role == LEADER and not raft.transferee
-        can_leave = self._machine.capabilities.is_known and not self.is_behind
-        held_bytes = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes
-        if waiting.is_outdated:
-            self._reject_once_applied(waiting)
-        elif is_leader and self.refuses_growth and may_add_data(waiting.batch):
-            self._fail(waiting.batch, waiting.waiters, Status.NO_SPACE)     # accepted before its node knew
-        elif is_leader and can_leave and self._can_propose(waiting):
-            if self._guard.accepts(waiting.stamp):
-                self._propose(waiting.batch, waiting.waiters, waiting.deadline)
-            elif isinstance(waiting.waiters, RemoteReceiver):
-                self._fail(waiting.batch, waiting.waiters, OUTDATED_STAMP)
-            else:
-                self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
-        elif isinstance(waiting.waiters, RemoteReceiver) and not is_leader:
-            self._fail(waiting.batch, waiting.waiters, Status.NOT_LEADER)
-        elif held_bytes > self._parameters.waiting_limit_bytes:
-            self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
-        elif not can_leave or raft.role == LEADER or not raft.leader or not self._forward(raft.leader, waiting):
-            self._enqueue(waiting)
-
-    def _reject_once_applied(self, outdated: WaitingBatch) -> None:
-        """Reject a batch when this node has the leader's permissions too, so that a retry can succeed."""
-        if outdated.stamp == self._guard.stamp:
-            self._enqueue(outdated)
-        else:
-            self._fail(outdated.batch, outdated.waiters, Status.OVERLOADED)
-
-    def _can_propose(self, waiting: WaitingBatch) -> bool:
-        if waiting.batch.needs_time and not self._time.can_propose:
+    def _accept(self, pending: Batch) -> bool:
+        """Take responsibility for a batch, which the caller routes or queues. Return False if it was refused."""
+        self._accepted += 1
+        pending.number, pending.stamp = self._accepted, self._guard.stamp
+        self._nbytes += pending.nbytes
+        status: int = self._ingress.refuse_writes
+        if not status and 0 < pending.nbytes < self._nbytes and self._nbytes > self._parameters.waiting_limit_bytes:
+            status = Status.OVERLOADED
+        if status or not pending.count:        # its members may have timed out
+            self._fail(pending, status)
             return False
-        if self._time.is_standby and not waiting.is_own:
-            return False
-        if waiting.stamp and not self._guard.is_settled:
-            return False
-        return self._sequencer.is_shared or self._sequencer.admits(waiting.batch)
-
-    def _fail(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, status: int) -> None:
-        self.failed += batch.count
-        receiver.fail(status)
-
-    def _enqueue(self, waiting: WaitingBatch) -> None:
-        self._waiting.append(waiting)
-        self._waiting_bytes += waiting.batch.nbytes
-
-    def _propose(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, deadline: int) -> None:
-        try:
-            if batch.needs_time or self._time.has_due_expiry:
-                self._time.propose_time()
-            first, term = self._raft.propose(batch)
-        except (NotLeader, Transferring):
-            self._fail(batch, receiver, Status.NOT_LEADER)
-        except Overloaded:
-            self._fail(batch, receiver, Status.OVERLOADED)
-        else:
-            self._proposals.add(Proposal(first, first + batch.count - 1, term, receiver, deadline))
-
-    def _forward(self, leader: str, waiting: WaitingBatch) -> bool:
-        assert not isinstance(waiting.waiters, RemoteReceiver), "a forwarded batch must not be forwarded again"
-        forward_id = self._forwards.next_id()
-        if not self._transport.send(leader, encode_forward(forward_id, waiting.batch, waiting.stamp)):
-            return False
-        self._forwards.add(
-            forward_id,
-            ForwardedBatch(
-                waiting.batch, waiting.waiters, leader, waiting.leader_deadline, waiting.deadline, stamp=waiting.stamp
-            ),
-        )
         return True
 
-    def handle_forward(
-        self, node_id: str, forward_id: int, batch: EntryBatch, now: int, refuse: int, stamp: int = 0
-    ) -> None:
-        """Handle a batch forwarded by another node. If `refuse` is not OK, reject the batch with that status."""
-        receiver = RemoteReceiver(node_id, forward_id, self._send_forward_reply, missing=batch.count)
-        if refuse != Status.OK:
-            self._fail(batch, receiver, refuse)
-        else:
-            arrived = self._new_waiting_batch(batch, receiver, now)
-            arrived.stamp = stamp
-            self._route(arrived)
+    def _move(self, pending: Batch, state: BatchState) -> None:
+        """Change a batch's state, and the table that holds it. The caller adds to and takes from `_unsent`."""
+        if pending.state is SENT:
+            del self._active[pending.attempt.batch_id]
+        pending.move(state)
+        if state is SENT:
+            self._active[pending.attempt.batch_id] = pending
 
-    def _send_forward_reply(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
-        self._transport.send(node_id, encode_frame(Opcode.FORWARD_REPLY, 0, status, forward_id, results))
+    def _finish(self, pending: Batch, status: int = 0) -> None:
+        """Forget a batch whose waiters need nothing more from this class."""
+        pending.answered = pending.count
+        self._move(pending, DONE)
+        self._nbytes -= pending.nbytes
 
-    # -- results -------------------------------------------------------------------------------------------------------
+    def _fail(self, pending: Batch, status: int) -> None:
+        if status != Unexecuted.CANCELLED:
+            self.failed += pending.count - pending.answered
+        pending.waiters.fail(status, pending.answered)
+        self._finish(pending, status)
 
-    def handle_forward_reply(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
-        """Handle the leader's reply to a forwarded batch."""
-        if status == Status.OK:
-            self._forwards.deliver(node_id, forward_id, results)
-            return
-        forwarded = self._forwards.refused(node_id, forward_id)
-        if forwarded is None:
-            return
-        again = WaitingBatch(forwarded.batch, forwarded.waiters, forwarded.leader_deadline, forwarded.deadline)
-        again.stamp = forwarded.stamp
-        if forwarded.answered:
-            self.failed += forwarded.batch.count - forwarded.answered
-            forwarded.waiters.fail(status, forwarded.answered)
-        elif status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
-            # Rejected before it was appended, so provably not done: retry with the next leader and the same deadlines.
-            self._enqueue(again)
-        elif status == OUTDATED_STAMP:
-            again.is_outdated = True
-            self._reject_once_applied(again)
-        else:
-            self._fail(forwarded.batch, forwarded.waiters, status)
+    def _give_up(self, pending: Batch) -> None:
+        self._fail(pending, Status.OUTCOME_UNKNOWN)
 
-    def apply(self, segment: Segment) -> bool:
-        """Apply a committed segment, and deliver the results of the entries that this node proposed.
+    def _attempts(self) -> list[Batch]:
+        """Return the batches that have been sent."""
+        return list(self._active.values())
 
-        Returns False if the state machine is paused or waiting for its disk. A later call then applies the rest.
-        """
-        machine = self._machine
-        index, last = max(segment.first_index, machine.applied_index + 1), segment.last_index
-        while index <= last:
-            proposal = self._proposals.next_from(index)
-            if proposal is None or index < proposal.first_index:
-                until = last if proposal is None else min(last, proposal.first_index - 1)
-                index = machine.apply(segment, index, until, None) + 1
+    # -- sending -------------------------------------------------------------------------------------------------------
+
+    def _send_unsent(self) -> None:
+        unsent, self._unsent = self._unsent, []
+        if len(unsent) > 1:     # a retried batch goes before the newer ones
+            unsent.sort(key=BY_AGE)
+        for pending in unsent:
+            self._route(pending)
+
+    def _route(self, pending: Batch) -> None:
+        """Send an unsent batch, fail it, or leave it in `_unsent`."""
+        now = self._now
+        if not pending.deadline:
+            pending.deadline = now + self._parameters.request_timeout_ticks
+            pending.leader_deadline = now + self._parameters.leader_wait_ticks
+        if not self._is_authorized(pending):
+            self._fail(pending, Status.OVERLOADED)
+        elif now >= pending.deadline or not (self._may_send(pending) and self._start_attempt(pending)):
+            if status := self._timeout_status(pending):
+                self._fail(pending, status)
             else:
-                applied = machine.apply(segment, index, min(last, proposal.last_index), self._results)
-                if applied >= index:
-                    proposal.receiver.deliver(self._results.take(), index - proposal.first_index)
-                index = applied + 1
-            if machine.ticket or machine.is_applying or (index <= last and machine.is_paused):
-                break
-        self._proposals.next_from(index)        # drop completed proposals, so a shutdown need not wait for them
-        return index > last
+                self._unsent.append(pending)
 
-    # -- failures and timeouts -----------------------------------------------------------------------------------------
+    def _is_authorized(self, pending: Batch) -> bool:
+        """Return whether this node still has the permissions that it has checked a batch against."""
+        return pending.stamp == self._guard.stamp or (not pending.is_outdated and self._guard.is_current(pending.stamp))
 
-    def leadership_changed(self) -> None:
-        """Fail the writes that depend on a previous leader, and route the queued ones to the new leader."""
+    def _may_send(self, pending: Batch) -> bool:
+        is_led = self._raft.leader != "" and self._machine.capabilities.is_known
+        return is_led and not pending.is_outdated and not self._is_backing_off(pending)
+
+    def _is_backing_off(self, pending: Batch) -> bool:
+        """Return whether the current leader has just refused a batch, as it does when this node has been silent."""
+        attempt = pending.attempt
+        return attempt.term == self._raft.term and self._raft.leader == attempt.leader and self._now < attempt.repeat_at
+
+    def _timeout_status(self, pending: Batch) -> int:
+        """Return the status with which an unsent batch fails now, or 0 if it may wait."""
+        is_overdue = self._now >= pending.leader_deadline and not self._is_backing_off(pending)
+        return Status.NO_LEADER if is_overdue or self._now >= pending.deadline else 0
+
+    def _start_attempt(self, pending: Batch) -> bool:
+        """Send a batch with the next ID. Return False if there is no link."""
         raft = self._raft
-        if raft.role == LEADER:
-            self._guard.on_become_leader()
-        else:
-            self.failed += self._proposals.fail_all(raft.applied_index, Status.OUTCOME_UNKNOWN)
-        if raft.leader:
-            self.failed += self._forwards.fail_matching(lambda forwarded: forwarded.leader != raft.leader)
-            self._route_waiting()
+        self._last_id += 1
+        pending.attempt = Attempt(self._last_id, raft.term, raft.leader, pending.answered)
+        self._move(pending, SENT)
+        if raft.leader_state is not None:
+            pending.attempt.repeat_at = NEVER       # it cannot be lost
+            self._submit_locally(pending)
+        elif not self._send(pending, is_first=True):
+            self._move(pending, UNSENT)
+            self._last_id -= 1      # no leader has seen it
+            pending.attempt.repeat_at = 0
+            return False
+        return True
 
-    def peer_lost(self, node_id: str) -> None:
-        """Fail the writes forwarded to a node whose link broke, because its replies may never arrive."""
-        self.failed += self._forwards.fail_matching(lambda forwarded: forwarded.leader == node_id)
+    def _send(self, pending: Batch, *, is_first: bool = False) -> bool:
+        """Send or repeat the current attempt. Return False if there is no link."""
+        parameters = self._parameters
+        interval = min(parameters.status_expiry_ticks, parameters.request_timeout_ticks // 2)
+        pending.attempt.repeat_at = self._now + interval
+        return self._transmit(pending, next(iter(self._active), self._last_id + 1), is_first)
 
-    def _route_waiting(self) -> None:
-        waiting, self._waiting = self._waiting, deque()
-        self._waiting_bytes = 0
-        for batch in waiting:
-            self._route(batch)
+    def _repeat(self, pending: Batch) -> None:
+        """Repeat an attempt that has had no answer for a while."""
+        self._send(pending)
 
-    def expire(self, now: int) -> None:
-        """Fail the writes that have timed out, and retry the queued ones. Called each tick."""
-        self.failed += self._proposals.expire(now, self._raft.applied_index)
-        leader = self._raft.leader
-        # A node that no longer appears to be the leader may still reply. It gets as long as a write may wait for a
-        # leader.
-        self.failed += self._forwards.fail_matching(
-            lambda forwarded: forwarded.deadline <= now
-            or (forwarded.leader != leader and forwarded.leader_deadline <= now)
-        )
-        if self._waiting and leader:
-            self._route_waiting()       # a link, the protocol version or cluster time may now be available
-        if self._waiting:
-            behind = self.is_behind or (self._raft.role == LEADER and not self._sequencer.is_shared)
-            # Wait half as long if checkpoints fail: otherwise clients would try another node, which would not help.
-            until = now + self._parameters.leader_wait_ticks // 2 if behind else now
-            status = Status.OVERLOADED if behind else Status.NO_LEADER
-            # Writes that are only paced wait as long as they can, but fail before a forwarding node gives up on them.
-            is_paced = behind and bool(leader) and not self._machine.checkpointer.is_stalled
-            paced_until = now + self._parameters.request_timeout_ticks // 5
-            queued, self._waiting = self._waiting, deque()
-            for waiting in queued:
-                deadline = waiting.deadline
-                if paced_until < deadline if is_paced else until < min(waiting.leader_deadline, deadline):
-                    self._waiting.append(waiting)
-                else:
-                    self._fail(waiting.batch, waiting.waiters, status)
-            self._waiting_bytes = sum(w.batch.nbytes for w in self._waiting)
+    # -- outcomes ------------------------------------------------------------------------------------------------------
+
+    def _answered(self, pending: Batch, count: int) -> None:
+        """Record that `count` more requests have their replies."""
+        pending.answered += count
+        if pending.answered == pending.count:
+            self._finish(pending)
+
+    def refused(self, pending: Batch, status: int) -> None:
+        """Handle a leader's failure status. All but OUTCOME_UNKNOWN prove that it never executes the rest."""
+        if status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
+            parameters = self._parameters
+            self._retry(pending, self._now + min(parameters.read_retry_ticks, parameters.leader_wait_ticks // 2))
+        elif status != OUTDATED_STAMP:
+            self._fail(pending, status)
+        elif pending.stamp != self._guard.stamp:
+            self._fail(pending, Status.OVERLOADED)
+        else:       # the client's retry can succeed only when this node has the leader's permissions too
+            pending.is_outdated = True
+            self._retry(pending, 0)
+
+    def _retry(self, pending: Batch, not_before: int) -> None:
+        """Queue the requests that provably were not executed. `not_before` applies to the same leader only."""
+        self._move(pending, UNSENT)
+        pending.attempt.repeat_at = not_before
+        self._unsent.append(pending)
+        self._ingress.request_wake()
+
+    def _follow_term(self) -> None:
+        """Settle the attempts of earlier terms. The replies in the applied entries must have been delivered."""
+        self._applied_term = self._machine.applied_term
+        for pending in self._attempts():
+            if pending.attempt.term < self._applied_term and pending.attempt.has_gap:
+                self._fail(pending, Status.OUTCOME_UNKNOWN)
+            elif pending.attempt.term < self._applied_term:
+                self._retry(pending, 0)
+
+    # -- timeouts and failures -----------------------------------------------------------------------------------------
+
+    def _expire(self, now: int) -> None:
+        """Repeat or fail the batches that have waited too long."""
+        self._now = now
+        for pending in list(self._active.values()):
+            if pending.state is not SENT:       # a local leader answers immediately
+                continue
+            if now >= pending.deadline:
+                self._give_up(pending)
+            elif now >= pending.attempt.repeat_at:
+                self._repeat(pending)
+        if self._unsent:        # try again
+            self._ingress.request_wake()
+
+    def peer_linked(self, node_id: str) -> None:
+        """Repeat what may have been lost with the previous link to a node."""
+        for pending in self._attempts():
+            if pending.attempt.leader == node_id:
+                self._send(pending)
+
+    def auth_changed(self) -> None:
+        """Refuse the batches in the ingress, which would get the stamp of the new permissions."""
+        if self._guard.auth_required:
+            self._refuse_open(Status.OVERLOADED)
+
+    def installed(self) -> None:
+        """Handle a snapshot, which may have replaced a batch's entries. Only the leader can still send the replies."""
+        for pending in self._attempts():
+            pending.attempt.has_gap = True
+
+    def promoted(self) -> None:
+        """Handle a site's promotion. A reply of the old leader would acknowledge a write that may be lost."""
+        for pending in list(self._active.values()):
+            self._give_up(pending)
 
     def refuse_waiting(self, status: int) -> None:
-        """Fail all queued writes with `status`."""
-        waiting, self._waiting, self._waiting_bytes = self._waiting, deque(), 0
-        for each in waiting:
-            self._fail(each.batch, each.waiters, status)
+        """Fail the batches that wait to be sent."""
+        unsent, self._unsent = self._unsent, []
+        for pending in unsent:
+            self._fail(pending, status)
 
     def stop(self) -> None:
-        """Fail all pending writes at shutdown."""
-        self._proposals.fail_all(self._raft.applied_index, Status.OUTCOME_UNKNOWN)
-        self._forwards.fail_matching(lambda forwarded: True)
+        """Fail all pending requests at shutdown."""
+        self._refuse_open(Status.SHUTTING_DOWN)
         self.refuse_waiting(Status.SHUTTING_DOWN)
+        for pending in self._attempts():
+            self._give_up(pending)
 
     def check_invariants(self, *, thorough: bool) -> None:
         """Check what is true between any two events. Unless `thorough`, skip the checks that visit every batch."""
-        require(bool(self._waiting) or self._waiting_bytes == 0, "batches that have left the queue have freed it")
-        require(self._machine.is_applying or not len(self._results), "each result is delivered at once")
-        self._forwards.check_invariants(thorough=thorough)
-        if thorough:
-            self._proposals.check_invariants()
-            queued_bytes = sum([each.batch.nbytes for each in self._waiting])
-            require(self._waiting_bytes == queued_bytes, "the size of the queue is the sum of its batches")
-            for each in self._waiting:
-                receiver = each.waiters
-                awaited = receiver.missing if isinstance(receiver, RemoteReceiver) else len(receiver)
-                require(awaited == each.batch.count, "each queued write has one waiter")
+        if not (self._unsent or self._active):
+            require(self._nbytes == 0, "finished batches have freed their memory")
+        if not thorough:
+            return
+        batches = [*self._unsent, *self._attempts()]
+        require(self._nbytes == sum([each.nbytes for each in batches]), "the size of the batches is their sum")
+        for pending in batches:
+            is_active = self._active.get(pending.attempt.batch_id) is pending
+            require(pending.count == len(pending.waiters), "each write has one waiter")
+            require(pending.answered < pending.count, "a batch is kept only while a waiter lacks its reply")
+            require((pending.state is SENT) == is_active, "sent batches are active")

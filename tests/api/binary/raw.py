@@ -23,5 +23,9 @@ class RawClient:
         """Send a request, and return the status and the body of the next frame."""
         self.send(opcode, body, request_id)
         self.stream.flush()
+        return self.receive()
+
+    def receive(self) -> tuple[int, bytes]:
+        """Return the status and the body of the next frame."""
         length, _, _, status, _ = struct.unpack("<IBBHQ", self.stream.read(FRAME_HEADER_BYTES))
         return status, self.stream.read(length)

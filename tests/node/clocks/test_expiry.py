@@ -37,17 +37,17 @@ def test_a_write_with_a_ttl_waits_until_the_time_is_known(leader: Bench) -> None
     wakes = leader.wakes
     leader.node.run_iteration()
     assert leader.wakes == wakes, "nothing can be done about it before the next tick"
-    plain = leader.put(b"plain")
-    leader.node.run_iteration()
+    later = leader.put(b"later")
+    forward(leader, (Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"plain", b"v")))
     acknowledge(leader)
-    assert kinds(leader) == [Kind.ENTRY_PUT], "others need not wait"
-    assert len(plain) == 1
-    assert answers == []
+    assert kinds(leader) == [Kind.ENTRY_PUT], "the clients of other nodes need not wait"
+    assert len(leader.wire.take(Opcode.FORWARD_REPLY)) == 1
+    assert answers == later == [], "both may be from one client"
     receive_status(leader, "node-2", time=[BEGIN_MS, 0])
     leader.ticks(1)
-    assert kinds(leader) == [Kind.ENTRY_TIME, Kind.ENTRY_PUT]
+    assert kinds(leader) == [Kind.ENTRY_TIME, Kind.ENTRY_PUT, Kind.ENTRY_PUT]
     acknowledge(leader)
-    assert [answer[0] for answer in answers] == [Status.OK]
+    assert [(answer[0], answer[2]) for answer in answers + later] == [(Status.OK, 2), (Status.OK, 3)]
     record = leader.machine.table.get(b"k")
     assert record is not None
     assert int.from_bytes(record[24:32], "little") - TTL_FLAG == leader.machine.table.leases.time_ms + 100

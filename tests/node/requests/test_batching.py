@@ -6,7 +6,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv.node.requests.batching import MAX_DELAY_TICKS, SMALL_BATCH_WRITES, TARGET_BATCH_BYTES
 from fastkv.raft.messages import HEARTBEAT, Message
 from tests.node.conftest import Bench
-from tests.node.peers import acknowledge, change_rules
+from tests.node.peers import acknowledge, begin_term, change_rules
 
 
 @pytest.fixture
@@ -83,6 +83,8 @@ def test_a_read_does_not_wait_for_delayed_writes(leader):
 def test_delayed_writes_go_to_the_next_leader(leader):
     leader.put(b"a")
     leader.receive(Message(HEARTBEAT, "node-2", "node-1", 2))
+    assert leader.wire.take(Opcode.FORWARD) == [], "the batch in flight may have to go first"
+    begin_term(leader, "node-2", 2)
     assert [to for to, _ in leader.wire.take(Opcode.FORWARD)] == ["node-2"]
 
 

@@ -307,16 +307,16 @@ def test_a_refusal_names_the_limit_and_is_logged_once(caplog, monkeypatch):
 
 def test_a_write_that_has_waited_for_the_store_may_then_wait_for_commands():
     cluster = Cluster()
-    writes = cluster.node.parts.writes
-    writes.is_paused = True
+    parts = cluster.node.parts
+    parts.backpressure.is_paused = True
     answers = cluster.put(b"k")
-    start = cluster.node.parts.ticks.now
+    start = parts.ticks.now
     for now in range(start, start + 40):      # longer than it would wait for a leader
         cluster.node.run_iteration()
-        writes.expire(now)
+        parts.writes.tick(now)
     assert not answers
-    writes.is_paused = False
-    writes._sequencer.drain()
-    writes.expire(now)
-    writes._sequencer.share()
+    parts.backpressure.is_paused = False
+    parts.sequencer.drain()
+    parts.writes.tick(now)
+    parts.sequencer.share()
     assert cluster.finish(answers)[0] == Status.OK

@@ -40,12 +40,14 @@ def test_redis_commands_are_pending_until_they_are_applied() -> None:
     assert counts(bench) == (2, 0)
 
 
-def test_writes_lost_with_leadership_count_as_failed(three: Bench) -> None:
+def test_writes_stay_pending_after_a_loss_of_leadership_until_they_time_out(three: Bench) -> None:
     three.lead()
     for key in (b"a", b"b"):
         three.put(key)
     three.node.run_iteration()
     three.receive(Message(HEARTBEAT, "node-3", "node-1", 2))
+    assert counts(three) == (2, 0)
+    three.ticks(101)
     assert counts(three) == (0, 2)
 
 
@@ -57,14 +59,14 @@ def test_writes_that_wait_for_a_leader_are_pending_and_fail_without_one(three: B
     assert counts(three) == (0, 1)
 
 
-def test_forwarded_writes_are_pending_and_fail_with_the_link(three: Bench) -> None:
+def test_forwarded_writes_stay_pending_without_the_link(three: Bench) -> None:
     three.follow()
     three.put(b"a")
     three.put(b"b")
     three.node.run_iteration()
     assert counts(three) == (2, 0)
     three.node.peers.lost("node-2")
-    assert counts(three) == (0, 2)
+    assert counts(three) == (2, 0)
 
 
 def test_timed_out_writes_count_as_failed(three: Bench) -> None:

@@ -1,22 +1,25 @@
-"""Writes through a node: when they are acknowledged, and which errors they get otherwise."""
+"""Native writes through a node: when they are acknowledged, and which errors they get otherwise."""
 
 import struct
+from contextlib import nullcontext
 
 import pytest
 
-from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
+from fastkv._core.codes import FRAME_HEADER_BYTES, FrameFlag, Kind, Opcode, Status
 from fastkv._core.frontend.replies import count_results
-from fastkv._core.log.command import encode_command
+from fastkv._core.log.command import decode_command, encode_command
+from fastkv._core.log.entry import EntryBatch, encode_tag
 from fastkv.kv.checkpointer import Checkpointer
 from fastkv.kv.store import StoreFull
 from fastkv.node.dispatch import handle_frame
-from fastkv.node.requests.pending_writes import REPLY_BYTES
-from fastkv.raft import FOLLOWER, LEADER, Message
+from fastkv.node.requests.proposals import REPLY_BYTES
+from fastkv.raft import FOLLOWER, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT
-from fastkv.wire.peer import decode_forward
-from tests.kv.machine import delete, put
+from fastkv.wire.peer import BATCH_MISSING, decode_forward, encode_forward, encode_forward_reply
+from tests.kv.machine import delete, put, segment
+from tests.marks import expect_mark
 from tests.node.conftest import Answer, Bench
-from tests.node.peers import acknowledge, append, forward
+from tests.node.peers import acknowledge, append, begin_term, forward
 
 RESULT = struct.Struct("<HBBIQ")
 
@@ -65,21 +68,29 @@ def test_requests_of_one_iteration_are_one_batch(three: Bench) -> None:
     assert first.segments == second.segments
 
 
-def test_a_lost_leadership_leaves_the_outcome_unknown(three: Bench) -> None:
+def test_a_deposed_leader_answers_from_the_log_and_sends_the_rest_to_the_next_one(three: Bench) -> None:
+    three.lead()
+    kept, replaced = three.put(b"a"), three.put(b"b")
+    three.node.run_iteration()
+    three.receive(Message(HEARTBEAT, "node-2", "node-1", 2))
+    assert (three.node.raft.role, kept, replaced, sent(three)) == (FOLLOWER, [], [], [])
+    with expect_mark("rest of a batch sent again"):
+        begin_term(three, "node-2", 2, after=2)
+    ((batch_id, batch),) = sent(three)
+    assert (kept, replaced, keys_of(batch)) == ([(Status.OK, FrameFlag.CREATED, 1, b"")], [], [b"b"])
+    reply(three, batch_id, 0, result(2))
+    assert replaced == [(Status.OK, FrameFlag.FORWARDED, 2, b"")]
+
+
+def test_without_a_quorum_a_proposed_write_has_an_unknown_outcome_at_its_timeout(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
     three.node.run_iteration()
-    three.receive(Message(HEARTBEAT, "node-3", "node-1", 2))
-    assert three.node.raft.role == FOLLOWER
+    three.ticks(99)
+    assert (three.node.raft.leader, answer) == ("", [])
+    three.ticks(1)
     assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
-
-
-def test_a_leader_without_a_quorum_does_not_keep_clients_waiting(three: Bench) -> None:
-    three.lead()
-    answer = three.put(b"a")
-    three.ticks(45)
-    assert three.node.raft.role != LEADER
-    assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
+    assert not three.node.idle.busy
 
 
 def test_without_a_leader_a_write_is_not_done(three: Bench) -> None:
@@ -101,62 +112,146 @@ def test_a_write_that_waits_is_proposed_once_there_is_a_leader(three: Bench) -> 
     assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
 
 
-def forwarded(bench: Bench) -> tuple[int, int]:
-    """(forward id, commands) of the one FORWARD that was sent to node-2."""
-    ((to, (_, _, forward_id, body)),) = bench.wire.take(Opcode.FORWARD)
-    assert to == "node-2"
-    return forward_id, decode_forward(body).count
+def sent(bench: Bench) -> list[tuple[int, EntryBatch]]:
+    """Return the IDs and the entries of the FORWARD frames since the last call."""
+    return [(batch_id, decode_forward(body)) for _, (_, _, batch_id, body) in bench.wire.take(Opcode.FORWARD)]
 
 
-def forward_one(bench: Bench) -> tuple[list[Answer], int]:
-    """Follow node-2, and forward a write. Return its answers and the forward's ID."""
-    bench.follow()
-    answers = bench.put(b"a")
+def keys_of(batch: EntryBatch) -> list[bytes]:
+    return [decode_command(kind, body).key for kind, body in batch.entries() if kind != Kind.NOOP]
+
+
+def result(revision: int, payload: bytes = b"") -> bytes:
+    return RESULT.pack(Status.OK, 0, 0, len(payload), revision) + payload
+
+
+def reply(bench: Bench, batch_id: int, first: int | None, *results: bytes, status=Status.OK, by="node-2") -> None:
+    body = encode_forward_reply(batch_id, status, first, list(results))[FRAME_HEADER_BYTES:]
+    handle_frame(bench.node, by, Opcode.FORWARD_REPLY, status, batch_id, body)
     bench.node.run_iteration()
-    return answers, forwarded(bench)[0]
+
+
+def forward_some(bench: Bench, *keys: bytes) -> tuple[list[list[Answer]], int, EntryBatch]:
+    """Forward one batch to node-2. Return the answers of each write, and the batch's ID and entries."""
+    bench.follow()
+    answers = [bench.put(key) for key in keys]
+    bench.node.run_iteration()
+    ((batch_id, batch),) = sent(bench)
+    return answers, batch_id, batch
+
+
+def outcomes(answers: list[list[Answer]]) -> list[list[tuple[int, int]]]:
+    return [[(status, revision) for status, _, revision, _ in each] for each in answers]
 
 
 def test_a_follower_forwards_an_iteration_as_one_batch_and_relays_the_results(three: Bench) -> None:
-    three.follow()
-    first, second = three.put(b"a"), three.put(b"b")
-    three.node.run_iteration()
-    forward_id, count = forwarded(three)
-    assert count == 2
-    results = RESULT.pack(Status.OK, FrameFlag.CREATED, 0, 0, 7) + RESULT.pack(Status.OK, 0, 0, 0, 8)
-    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
-    three.node.run_iteration()
-    assert first == [(Status.OK, FrameFlag.CREATED | FrameFlag.FORWARDED, 7, b"")]
-    assert second == [(Status.OK, FrameFlag.FORWARDED, 8, b"")]
-    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
-    three.node.run_iteration()
-    assert len(first) == 1, "an answer that comes twice is ignored"
+    (first, second), batch_id, batch = forward_some(three, b"a", b"b")
+    assert keys_of(batch) == [b"a", b"b"]
+    for _ in range(2):      # an answer that comes twice is ignored
+        reply(three, batch_id, 0, RESULT.pack(Status.OK, FrameFlag.CREATED, 0, 0, 7), result(8))
+        assert first == [(Status.OK, FrameFlag.CREATED | FrameFlag.FORWARDED, 7, b"")]
+        assert second == [(Status.OK, FrameFlag.FORWARDED, 8, b"")]
 
 
-def test_mismatched_results_are_rejected_and_answer_no_request(three: Bench) -> None:
-    answer, forward_id = forward_one(three)
-    with pytest.raises(ValueError, match="results"):
-        handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, b"\0" * 15)
-    assert answer == []
+@pytest.mark.parametrize(("first", "results"), [(None, b"\0"), (0, bytes(15)), (0, bytes(32)), (1, bytes(16))])
+def test_mismatched_results_are_rejected_and_answer_no_request(three: Bench, first, results) -> None:
+    answers, batch_id, _ = forward_some(three, b"a")
+    with pytest.raises(ValueError, match=r"results|truncated header"):
+        reply(three, batch_id, first, results)
+    assert answers == [[]]
 
 
-def test_results_may_come_in_parts(three: Bench) -> None:
-    """Where their answers are long. Whose are missing when the link is lost does not know what became of its write."""
-    three.follow()
-    first, second, third = three.put(b"a"), three.put(b"b"), three.put(b"c")
-    three.node.run_iteration()
-    forward_id, _ = forwarded(three)
-    for revision, answer in ((7, b"long"), (8, b"")):
-        results = RESULT.pack(Status.OK, 0, 0, len(answer), revision) + answer
-        handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, results)
-    three.node.run_iteration()
-    assert first == [(Status.OK, FrameFlag.FORWARDED, 7, b"long")]
-    assert second == [(Status.OK, FrameFlag.FORWARDED, 8, b"")]
-    with pytest.raises(ValueError, match="2 results for a batch of 3 commands"):
-        handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, forward_id, bytes(32))
+def test_the_log_completes_the_results_that_came_in_parts(three: Bench) -> None:
+    answers, batch_id, batch = forward_some(three, b"a", b"b", b"c")
+    reply(three, batch_id, 0, result(1, b"long"))
+    reply(three, batch_id, 2, result(3))        # the part before it was lost with a link
+    assert answers == [[(Status.OK, FrameFlag.FORWARDED, 1, b"long")], [], []]
+    append(three, *batch.entries())
+    begin_term(three, "node-3", 2)
+    assert (outcomes(answers), sent(three)) == ([[(Status.OK, revision)] for revision in (1, 2, 3)], [])
+
+
+@pytest.mark.parametrize("committed", range(5))
+def test_a_follower_sends_the_next_leader_exactly_the_writes_that_are_not_committed(three: Bench, committed) -> None:
+    """The batch's tag is entry 1. A write that arrives during the election stays behind the batch."""
+    keys = [b"a", b"b", b"c"]
+    answers, batch_id, batch = forward_some(three, *keys)
+    append(three, *batch.entries())
+    reply(three, batch_id, None, status=Status.OUTCOME_UNKNOWN)
     three.node.peers.lost("node-2")
-    three.node.run_iteration()
-    assert [status for status, *_ in third] == [Status.OUTCOME_UNKNOWN]
-    assert len(first) == len(second) == 1
+    three.follow("node-3", term=2)
+    three.put(b"later")
+    three.ticks(2)
+    assert (answers, sent(three)) == ([[]] * 3, [])
+    with expect_mark("forwarded batch found in the log") if committed else nullcontext():
+        begin_term(three, "node-3", 2, after=committed)
+    done = max(0, committed - 1)
+    assert outcomes(answers) == [[(Status.OK, number + 1)] if number < done else [] for number in range(3)]
+    assert [key for _, again in sent(three) for key in keys_of(again)] == [*keys[done:], b"later"]
+
+
+def test_the_same_writes_of_another_origin_answer_no_request(three: Bench) -> None:
+    answers, batch_id, batch = forward_some(three, b"a")
+    origin, _, term, floor = batch.tag
+    append(three, (Kind.NOOP, encode_tag(origin + 1, batch_id, term, floor)[8:]), put(b"a", b"v"))
+    begin_term(three, "node-3", 2)
+    assert (answers, [keys_of(again) for _, again in sent(three)]) == ([[]], [[b"a"]])
+
+
+@pytest.mark.parametrize("event", ["new link", "missing", "silence"])
+def test_batches_that_may_be_lost_are_repeated_in_order(three: Bench, event: str) -> None:
+    _, batch_id, first = forward_some(three, b"a")
+    three.ticks(5)
+    _, _, second = forward_some(three, b"b")
+    if event == "new link":
+        three.node.peers.lost("node-2")
+        assert three.node.peers.linked("node-2", 2)
+    elif event == "missing":
+        reply(three, batch_id, None, status=BATCH_MISSING)
+        three.ticks(1)
+    else:
+        three.ticks(three.node.parts.parameters.status_expiry_ticks - 5)
+    assert sent(three) == [(batch_id, first), (batch_id + 1, second)]
+
+
+def forward_tagged(bench: Bench, batch_id: int, key: bytes, *, term: int = 1, floor: int = 5) -> list[tuple[int, int]]:
+    """Deliver a batch of node-3, and return the IDs and statuses of the immediate replies."""
+    frame = encode_forward(batch_id, segment(1, put(key)).batch, 0, encode_tag(77, batch_id, term, floor))
+    handle_frame(bench.node, "node-3", Opcode.FORWARD, 0, batch_id, frame[FRAME_HEADER_BYTES:])
+    bench.node.run_iteration()
+    return [(replied_id, code) for _, (_, code, replied_id, _) in bench.wire.take(Opcode.FORWARD_REPLY)]
+
+
+def logged_keys(bench: Bench) -> list[bytes]:
+    return [key for each in bench.node.entries(1, 1 << 20, 100) for key in keys_of(each.batch)]
+
+
+def test_a_leader_appends_the_batches_of_its_term_once_and_in_order(three: Bench) -> None:
+    three.lead()
+    assert forward_tagged(three, 5, b"other term", term=2) == []
+    assert forward_tagged(three, 6, b"b") == [(5, BATCH_MISSING)]
+    for batch_id, key in ((5, b"a"), (5, b"a"), (6, b"b"), (5, b"a")):
+        assert forward_tagged(three, batch_id, key) == []
+    assert forward_tagged(three, 8, b"d", floor=8) == forward_tagged(three, 7, b"given up") == []
+    assert logged_keys(three) == [b"a", b"b", b"d"]
+
+
+def test_a_leader_repeats_a_refusal_and_refuses_no_batch_that_it_has_appended(three: Bench) -> None:
+    three.lead()
+    forward_tagged(three, 5, b"a")
+    three.node.ingress.refuse_writes = Status.NO_SPACE
+    assert (forward_tagged(three, 5, b"a"), forward_tagged(three, 6, b"b")) == ([], [(6, Status.NO_SPACE)])
+    three.node.ingress.refuse_writes = Status.OK
+    assert (forward_tagged(three, 6, b"b"), logged_keys(three)) == ([(6, Status.NO_SPACE)], [b"a"])
+
+
+def test_a_tag_must_name_its_frame_and_precede_writes(three: Bench) -> None:
+    three.lead()
+    tag = Kind.NOOP, encode_tag(77, 5, 1, 5)[8:]
+    for entries in ([tag, put(b"a")], [tag], [put(b"a"), tag]):
+        with pytest.raises(ValueError, match=r"has the tag of batch 5|neither a command"):
+            forward(three, *entries)
+    assert logged_keys(three) == []
 
 
 def test_long_responses_are_sent_before_the_rest_is_applied(three: Bench) -> None:
@@ -176,54 +271,47 @@ def test_long_responses_are_sent_before_the_rest_is_applied(three: Bench) -> Non
 
 
 def test_only_the_forward_target_can_answer(three: Bench) -> None:
-    answer, forward_id = forward_one(three)
-    handle_frame(three.node, "node-3", Opcode.FORWARD_REPLY, Status.OK, forward_id, RESULT.pack(0, 0, 0, 0, 1))
-    three.node.run_iteration()
-    assert answer == []
+    answers, batch_id, _ = forward_some(three, b"a")
+    reply(three, batch_id, 0, result(1), by="node-3")
+    assert answers == [[]]
 
 
-@pytest.mark.parametrize("event", ["link lost", "new leader", "no answer"])
-def test_a_forwarded_write_without_a_response_has_an_unknown_outcome(three: Bench, event: str) -> None:
-    answer, _ = forward_one(three)
-    if event == "link lost":
-        three.node.peers.lost("node-2")
-    elif event == "new leader":
-        three.follow("node-3", term=2)
-    else:
-        for _ in range(101):
-            three.follow()
-            three.ticks(1)
-    three.node.run_iteration()
-    assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
-
-
-def test_a_forward_to_a_deposed_leader_times_out_with_the_leader_wait(three: Bench) -> None:
-    """Its links are up, and nothing comes on them: the node must not keep its clients for the whole request timeout."""
-    answer, _ = forward_one(three)
-    parameters = three.node.parts.parameters
-    three.ticks(parameters.leader_wait_ticks + 1)
-    assert three.node.raft.leader == ""
-    assert three.node.parts.ticks.now < parameters.request_timeout_ticks
-    assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
-
-
-def test_a_forward_to_the_current_leader_gets_the_full_timeout(three: Bench) -> None:
-    answer, _ = forward_one(three)
-    for _ in range(three.node.parts.parameters.leader_wait_ticks + 10):
-        three.ticks(1)
+def test_a_forwarded_write_has_an_unknown_outcome_only_at_its_timeout(three: Bench) -> None:
+    answers, _, _ = forward_some(three, b"a")
+    for _ in range(three.node.parts.parameters.request_timeout_ticks):
+        assert answers == [[]]
         three.follow()
-    assert answer == []
+        three.ticks(1)
+    assert outcomes(answers) == [[(Status.OUTCOME_UNKNOWN, 0)]]
+
+
+@pytest.mark.parametrize("event", ["link lost", "new leader", "leader stepped down"])
+def test_under_protocol_11_a_forwarded_write_is_never_sent_twice(event: str) -> None:
+    """A leader of release 0.6 would append it again, and the log does not show whether it has been appended."""
+    bench = Bench(("node-1", "node-2", "node-3"), cluster_version=11)
+    answers, batch_id, batch = forward_some(bench, b"a", b"b")
+    reply(bench, batch_id, None, result(1))
+    assert bench.node.peers.linked("node-2", 2)
+    bench.ticks(bench.node.parts.parameters.status_expiry_ticks)
+    if event == "link lost":
+        bench.node.peers.lost("node-2")
+    elif event == "new leader":
+        begin_term(bench, "node-3", 2)
+    else:
+        reply(bench, batch_id, None, status=Status.OUTCOME_UNKNOWN)
+    bench.node.run_iteration()
+    assert (batch.tag, sent(bench), outcomes(answers)) == (None, [], [[(Status.OK, 1)], [(Status.OUTCOME_UNKNOWN, 0)]])
 
 
 def test_a_rejected_forward_is_retried(three: Bench) -> None:
-    answer, forward_id = forward_one(three)
-    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.NOT_LEADER, forward_id, b"")
-    three.ticks(1)
-    again, _ = forwarded(three)
-    assert again != forward_id
-    handle_frame(three.node, "node-2", Opcode.FORWARD_REPLY, Status.OK, again, RESULT.pack(0, 0, 0, 0, 3))
+    answers, batch_id, _ = forward_some(three, b"a")
+    reply(three, batch_id, None, status=Status.NOT_LEADER)
+    three.receive(Message(HEARTBEAT, "node-3", "node-1", 2))
     three.node.run_iteration()
-    assert answer == [(Status.OK, FrameFlag.FORWARDED, 3, b"")]
+    ((again, _),) = sent(three)
+    assert again != batch_id
+    reply(three, again, 0, result(3), by="node-3")
+    assert answers == [[(Status.OK, FrameFlag.FORWARDED, 3, b"")]]
 
 
 def test_without_a_link_to_the_leader_a_write_waits_and_is_not_done(three: Bench) -> None:
