@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv.chaos.checks.convergence import check_convergence
+from fastkv.chaos.checks.election_checker import LEADER_FAULTS, LeaderLoss, check_elections
 from fastkv.chaos.checks.linearizability import Verdict
 from fastkv.chaos.checks.queue_checker import check_queues, read_queue_history
 from fastkv.chaos.checks.run_checker import RunResult, check_run, missing_coverage
@@ -197,6 +198,7 @@ class _Run:
         self._queues = queues
         self._monitor = ClusterMonitor(cluster, self._now)
         self._last_fault = ""
+        self._leader_losses: list[LeaderLoss] = []
 
     def _now(self) -> float:
         return time.monotonic() - self._began
@@ -233,6 +235,7 @@ class _Run:
         record.samples = [s._replace(began=s.began - began, ended=s.ended - began) for s in self._workload.samples]
         record.kills = [LeaderKill(killed - began, again - began) for killed, again in self._context.leader_kills]
         record.overlapping = self._workload.overlapping
+        record.election_violations = check_elections(self._leader_losses, self._workload.unknown_outcomes)
         record.leaders, record.resources = self._monitor.leaders, self._monitor.samples
 
     # -- faults --------------------------------------------------------------------------------------------------------
@@ -275,6 +278,7 @@ class _Run:
     async def _inject(self, step: FaultStep) -> None:
         """Inject one fault, and wait until the cluster has recovered."""
         fault, network = FAULTS[step.kind], self._cluster.network
+        snapshots = await self._cluster.count_snapshots() if step.kind in LEADER_FAULTS else {}
         before, began = await network.count_withheld(), self._now()
         self._last_fault = f"after {step.kind} at {began:.1f} s"
         began_ns = time.monotonic_ns()
@@ -282,11 +286,19 @@ class _Run:
         withheld = await network.count_withheld() - before
         await self._cluster.wait_for_leader()
         self._queues.record_fault(step.kind, began_ns)
+        if snapshots:
+            await self._record_leader_loss(step.kind, began_ns / 1e9, snapshots)
         counts = withheld > 0 or not fault.needs_traffic
         injected = InjectedFault(step.kind, who, began, self._now(), withheld, counts)
         self._record.injected.append(injected)
         note = "" if counts else ", no traffic affected"
         self._progress.log(f"{began:7.1f} s  {step.kind} ({who}), {injected.ended - began:.1f} s{note}")
+
+    async def _record_leader_loss(self, kind: str, began: float, snapshots: dict[tuple[str, int], int]) -> None:
+        ended, addresses = time.monotonic(), self._cluster.network.addresses
+        names = [name for (name, _), _ in snapshots.items() & (await self._cluster.count_snapshots()).items()]
+        survivors = {address: name for name in names for address in (addresses[name].http, addresses[name].etcd)}
+        self._leader_losses.append(LeaderLoss(kind, began, ended, survivors))
 
     def _show_progress(self) -> None:
         counted = self._workload.outcomes

@@ -4,6 +4,7 @@ Blocking calls run on threads, because the run's event loop carries the traffic 
 """
 
 import asyncio
+import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -20,6 +21,7 @@ KIB = 1024
 LOG_BYTES = 64 * KIB
 POLL_INTERVAL_S = 0.02
 SITE_DELAY_S = 0.05
+SNAPSHOTS_INSTALLED = re.compile(rb"^fastkv_snapshots_installed_total\S* (\S+)", re.MULTILINE)
 
 
 class RunCluster(Cluster):
@@ -83,6 +85,17 @@ class RunCluster(Cluster):
         self.check_exits()
         asked = {node: asyncio.to_thread(node.status, timeout_s) for node in self if not node.exit_expected}
         return dict(zip(asked, await asyncio.gather(*asked.values()), strict=True))
+
+    async def count_snapshots(self) -> dict[tuple[str, int], int]:
+        """Return the number of snapshots that each responsive process has installed, by its node and process ID."""
+        counts = {}
+        for node in self:
+            if node.process is not None and node.running:
+                with suppress(*NO_RESPONSE):        # its writes then remain unchecked
+                    _, metrics = await asyncio.to_thread(node.request, "GET", "/metrics", timeout_s=2.0)
+                    if found := SNAPSHOTS_INSTALLED.search(metrics):
+                        counts[node.node_id, node.process.pid] = int(float(found[1]))
+        return counts
 
     async def wait_for_leader(self) -> str:
         """Wait until all nodes that should be running agree on a leader, and return its name."""

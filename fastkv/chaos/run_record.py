@@ -62,6 +62,8 @@ class RunRecord:
     past_reads: int = 0
     watch_violations: list[str] = field(default_factory=list)
     """Violations found in watch events and historical reads."""
+    election_violations: list[str] = field(default_factory=list)
+    """The losses of a leader that were more than a pause for the other nodes' clients."""
     queues: QueueReport | None = None
     unexpected_exits: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)

@@ -88,6 +88,7 @@ def check_run(record: RunRecord) -> RunResult:
         *(f"acknowledged write lost: {text}" for text in record.convergence.lost),
         *(f"nodes diverged: {text}" for text in record.convergence.divergence),
         *record.watch_violations,
+        *record.election_violations,
         *(record.queues.violations if record.queues else ()),
         *record.unexpected_exits,
         *record.errors,

@@ -6,12 +6,14 @@ With either adapter, an operation returns its response, raises `NotDone` or rais
 import asyncio
 import json
 import random
+import time
 import uuid
 from collections.abc import Mapping, Sequence
 from itertools import cycle
 from typing import NamedTuple, Protocol
 from urllib.parse import urlencode
 
+from fastkv.chaos.checks.election_checker import UnknownOutcome
 from fastkv.chaos.workloads.http_client import HttpClient, HttpClientError, Response
 from fastkv.chaos.workloads.keys import DATABASES, locate
 from fastkv.client import AsyncClient
@@ -133,6 +135,8 @@ class HttpAdapter:
     def __init__(self, addresses: Sequence[str], rng: random.Random) -> None:
         self.kind = "http"
         self.node: str | None = None
+        self.unknown_outcomes: list[UnknownOutcome] = []
+        self._addresses = addresses
         self._clients = [HttpClient(address) for address in addresses]
         self._rng = rng
         self._current = rng.randrange(len(addresses))
@@ -176,7 +180,7 @@ class HttpAdapter:
         headers = {} if method == "GET" else {"Idempotency-Key": uuid.UUID(int=self._rng.getrandbits(128)).hex}
         may_be_done = False
         while True:
-            left_s = min(ATTEMPT_TIMEOUT_S, deadline - loop.time())
+            left_s, began = min(ATTEMPT_TIMEOUT_S, deadline - loop.time()), time.monotonic()
             try:
                 response = await self._clients[self._current].request(method, path, body, headers, timeout_s=left_s)
             except HttpClientError as error:
@@ -187,6 +191,9 @@ class HttpAdapter:
                     return response
                 reason = str(response.json().get("code"))
                 may_be_done |= bool(headers) and reason not in NOT_DONE_CODES
+                if reason == OutcomeUnknown.code:
+                    address = self._addresses[self._current]
+                    self.unknown_outcomes.append(UnknownOutcome(address, began, time.monotonic()))
             self._current = (self._current + 1) % len(self._clients)
             pause_s = self._rng.uniform(*RETRY_DELAY_S)
             if loop.time() + pause_s >= deadline:

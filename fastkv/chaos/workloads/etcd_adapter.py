@@ -5,15 +5,18 @@ import base64
 import json
 import math
 import random
+import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from fastkv.chaos.checks.election_checker import UnknownOutcome
 from fastkv.chaos.workloads.client_adapters import ATTEMPT_TIMEOUT_S, RETRY_DELAY_S, TIMEOUT_S, Read
 from fastkv.chaos.workloads.http_client import HttpClient, HttpClientError
 from fastkv.chaos.workloads.keys import locate
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, OutcomeUnknown, PreconditionFailed
 
+TIMED_OUT = "etcdserver: request timed out"
 LEASE_NOT_FOUND = "etcdserver: requested lease not found"
 NOT_DONE_ERRORS = frozenset({
     "etcdserver: no leader", "etcdserver: too many requests", "etcdserver: not capable", "etcdserver: server stopped",
@@ -39,6 +42,8 @@ class EtcdAdapter:
     def __init__(self, addresses: Sequence[str], rng: random.Random) -> None:
         self.kind = "etcd"
         self.node: str | None = None
+        self.unknown_outcomes: list[UnknownOutcome] = []
+        self._addresses = addresses
         self._clients = [HttpClient(address) for address in addresses]
         self._rng = rng
         self._current = rng.randrange(len(addresses))
@@ -91,7 +96,7 @@ class EtcdAdapter:
         deadline = loop.time() + TIMEOUT_S
         body = json.dumps(request).encode()
         while True:
-            left_s = deadline - loop.time()
+            left_s, began = deadline - loop.time(), time.monotonic()
             timeout_s = min(ATTEMPT_TIMEOUT_S, left_s) if repeatable else left_s
             try:
                 response = await self._clients[self._current].request("POST", f"/v3/{route}", body, timeout_s=timeout_s)
@@ -102,6 +107,9 @@ class EtcdAdapter:
                     return response.json()
                 reason = str(response.json().get("message"))
                 may_be_done = reason not in NOT_DONE_ERRORS
+                if reason == TIMED_OUT and not repeatable:
+                    address = self._addresses[self._current]
+                    self.unknown_outcomes.append(UnknownOutcome(address, began, time.monotonic()))
             self._current = (self._current + 1) % len(self._clients)
             if may_be_done and not repeatable:
                 raise OutcomeUnknown(reason)

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
+from fastkv.chaos.checks.election_checker import UnknownOutcome
 from fastkv.chaos.history import Output, Recorder
 from fastkv.chaos.run_cluster import RunCluster
 from fastkv.chaos.scenarios import WorkloadSpec
@@ -94,6 +95,12 @@ class Workload:
         self.overlapping = 0
         """The number of operations that started while another was in flight on the same key."""
         self._adapters = list(_adapters(cluster, spec, seed))
+
+    @property
+    def unknown_outcomes(self) -> list[UnknownOutcome]:
+        """The nodes' own reports of an unknown outcome. The client library resolves those that it gets."""
+        adapters = [adapter for adapter, _ in self._adapters if isinstance(adapter, HttpAdapter | EtcdAdapter)]
+        return [response for adapter in adapters for response in adapter.unknown_outcomes]
 
     def start(self) -> None:
         """Start the clients."""

@@ -32,6 +32,7 @@ BAD: dict[str, Callable[[RunRecord], object]] = {
     "state hashes differ": lambda record: record.convergence.divergence.append("state hashes differ at index 7"),
     "not linearizable": lambda record: setattr(record, "linearizable", False),
     "missed 1 of": lambda record: record.watch_violations.append("a watcher missed 1 of the changes"),
+    "an unknown outcome": lambda record: record.election_violations.append("node-1 reported an unknown outcome"),
     "exited unexpectedly": lambda record: record.unexpected_exits.append("node-1 exited unexpectedly with status 70"),
     "timed out after 60 s": lambda record: record.errors.append("timed out after 60 s waiting for an agreed leader"),
 }

@@ -111,6 +111,7 @@ async def test_only_what_says_so_was_not_done(
         client = HttpAdapter([address], random.Random(1))
         with pytest.raises(error):
             await client.put("k", "v", None)
+        assert [each.address for each in client.unknown_outcomes] == [address] * (status == 504)
         with pytest.raises(NotDone):
             await client.get("k", "linearizable")
         await client.close()
