@@ -21,6 +21,7 @@ from fastkv.model.founding import Founding
 from fastkv.node import Host, Node, NodeParameters
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.interfaces import Addresses, MemoryLagRecord
+from fastkv.node.requests.staleness import NO_TIME
 from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_REPLY
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
@@ -158,7 +159,7 @@ class Bench:
             loaded_ticks=loaded_ticks,
             protocol_version=protocol_version,
         )
-        self.clock_ns = 0
+        self.clock_ns = NO_TIME + 1     # the first time that a heartbeat can carry
         self.wall_ms = 1
         self.addresses: Addresses = {}
         self.removed: list[str] = []
@@ -249,9 +250,9 @@ class Bench:
             self.sync()
         self.wire.sent.clear()
 
-    def follow(self, leader: str = "node-2", term: int = 1) -> None:
-        """Deliver a leader's heartbeat."""
-        self.receive(Message(HEARTBEAT, leader, "node-1", term))
+    def follow(self, leader: str = "node-2", term: int = 1, *, sent_ns: int = 0) -> None:
+        """Deliver a leader's heartbeat, by default without delay."""
+        self.receive(Message(HEARTBEAT, leader, "node-1", term, hint_index=sent_ns or self.clock_ns))
         self.wire.sent.clear()
 
 

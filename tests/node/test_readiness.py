@@ -30,7 +30,7 @@ def wait(bench: Bench, seconds: float) -> None:
 def beat(bench: Bench, *, commit: int, match: int, seconds: float = 0.05, long_work: bool = False) -> None:
     for _ in range(round(seconds / 0.05)):
         receive_status(bench, "node-2", long_work=long_work)
-        bench.receive(Message(HEARTBEAT, "node-2", "node-1", 1, index=match, commit=commit))
+        bench.receive(Message(HEARTBEAT, "node-2", "node-1", 1, index=match, commit=commit, hint_index=bench.clock_ns))
         wait(bench, 0.05)
 
 
@@ -90,8 +90,9 @@ def test_readiness_outlasts_an_election_but_not_the_majority(ready: Bench) -> No
 
 
 def test_a_heartbeat_from_before_a_pause_proves_nothing(ready: Bench) -> None:
+    sent_ns = ready.clock_ns
     ready.clock_ns += 20 * 10**9
-    ready.receive(Message(HEARTBEAT, "node-2", "node-1", 1, index=1, commit=1))
+    ready.receive(Message(HEARTBEAT, "node-2", "node-1", 1, index=1, commit=1, hint_index=sent_ns))
     assert failed(ready) == {"caught_up"}
     beat(ready, commit=1, match=1, seconds=0.1)
     assert not failed(ready)

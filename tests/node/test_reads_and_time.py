@@ -174,29 +174,35 @@ def test_a_stale_read_is_answered_immediately_with_its_age(three: Bench) -> None
     assert age_ms(three) == 0
 
 
+def age_and_silence_ms(bench: Bench) -> tuple[int, int]:
+    return age_ms(bench), bench.node.parts.staleness.silence_ms()
+
+
 def test_the_age_includes_a_pause_before_and_after_the_node_has_run(three: Bench) -> None:
     three.follow()
+    before_ns = three.clock_ns
     three.clock_ns += 3_600_000_000_000         # hardly a tick has passed: a suspended machine
     assert age_ms(three) == 3_600_000
-    three.follow()                              # it was sent before, and has waited in the socket
+    three.follow(sent_ns=before_ns)             # it has waited in the socket
     three.ticks(1)
-    assert age_ms(three) == 3_600_000
-    three.follow()                              # so has this one, which is read only after the node's timer
+    assert age_and_silence_ms(three) == (3_600_000, 3_600_000)
+    three.follow(sent_ns=before_ns)             # so has this one, which is read only after the node's timer
     three.node.run_iteration()
-    assert age_ms(three) == 3_600_000
+    assert age_and_silence_ms(three) == (3_600_000, 3_600_000)
     three.clock_ns += 25_000_000
     three.ticks(5)
     three.follow()
-    assert age_ms(three) == 0
+    assert age_and_silence_ms(three) == (0, 0)
 
 
 def test_consecutive_pauses_add_up(three: Bench) -> None:
     three.follow()
+    before_ns = three.clock_ns
     for _ in range(2):
         three.clock_ns += 1_000_000_000
         three.ticks(1)
-    three.follow()
-    assert age_ms(three) == 2000
+    three.follow(sent_ns=before_ns)
+    assert age_and_silence_ms(three) == (2000, 2000)
 
 
 def test_the_age_of_a_leader_that_slept_is_that_of_its_last_quorum_contact() -> None:

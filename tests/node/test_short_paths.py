@@ -110,9 +110,9 @@ def test_the_age_of_a_stale_read_includes_the_unapplied_entries():
     bench = new_follower()
     bench.ticks(1)
     run_if_woken(bench)
-    bench.clock_ns = 20_000_000
+    before_ns, bench.clock_ns = bench.clock_ns, 20_000_000
     assert not deliver(bench, append(1, commit=1))
-    assert bench.node.ingress.age_measured_ns == 0
+    assert bench.node.ingress.age_measured_ns == before_ns
 
 
 def test_a_vote_considers_the_entries_that_no_iteration_has_seen():

@@ -7,7 +7,7 @@ moment takes effect once its commit index is applied.
 
 The age uses the leader-lease clock, which keeps running while the process is paused or the machine is suspended.
 
-The heartbeats of release 0.5 carry no time, so their arrival stands in for it. A message received after a pause may
+For the last contact with the leader, only the arrival of a message is known. One that is received after a pause may
 have waited in a socket for the whole pause. So messages received within one heartbeat interval after a pause are dated
 to the last clock reading before it. A gap longer than an election timeout counts as a pause.
 """
@@ -23,7 +23,7 @@ from fastkv.raft import Message, Raft
 UNKNOWN_AGE_MS: Final = 0xFFFF_FFFF
 """The age reported by a standby, and by a node that has not been current since it started."""
 NO_TIME: Final = 1
-"""The time in a heartbeat whose sender knows none. Release 0.5 sends 0."""
+"""The time in a heartbeat whose sender knows none."""
 MAX_MARKS: Final = 64
 _NEVER: Final = -1
 
@@ -75,8 +75,7 @@ class StalenessTracker:
     def publish(self) -> None:
         """Publish the age to the ingress, which serves stale reads itself."""
         if not self.is_published:
-            if (age_ms := self._reported_ms()) != self._published_ms:
-                self._ingress.age_ms = self._published_ms = age_ms
+            self._ingress.age_ms = self._published_ms = self._reported_ms()
             self._ingress.age_measured_ns = self._published_ns = self._raft.now_ns
             self._published_current_ns = self._current_ns
 
@@ -100,9 +99,7 @@ class StalenessTracker:
         if heartbeat.hint_index > self._raft.now_ns:
             self.read_clock()
         self.on_leader_message()
-        if not heartbeat.hint_index:
-            self._mark(heartbeat.commit, self._contact_ns)
-        elif NO_TIME < heartbeat.hint_index <= self._raft.now_ns:       # a later time predates this machine's reboot
+        if NO_TIME < heartbeat.hint_index <= self._raft.now_ns:       # a later time predates this machine's reboot
             self._mark(heartbeat.commit, heartbeat.hint_index)
 
     def _mark(self, index: int, current_ns: int) -> None:

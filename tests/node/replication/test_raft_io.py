@@ -11,7 +11,7 @@ def test_a_follower_answers_a_heartbeat_immediately_and_knows_its_age(three):
     three.clock_ns += 40_000_000
     three.ticks(1)
     three.wire.sent.clear()
-    wakes, frame = three.wakes, encode_message(Message(HEARTBEAT, "node-2", "node-1", 1))
+    wakes, frame = three.wakes, encode_message(Message(HEARTBEAT, "node-2", "node-1", 1, hint_index=three.clock_ns))
     handle_frame(three.node, "node-2", frame[4], 0, 0, frame[16:])
     assert ([message.kind for message in three.wire.messages()], three.wakes) == ([HEARTBEAT_REPLY], wakes)
     assert age_ms(three) == 0

@@ -22,7 +22,7 @@ def pass_time(bench: Bench, ms: int) -> None:
 
 
 def heartbeat(bench: Bench, commit: int, current_ns: int = 0, term: int = 1) -> None:
-    bench.receive(Message(HEARTBEAT, "node-2", "node-1", term, commit=commit, hint_index=current_ns))
+    bench.receive(Message(HEARTBEAT, "node-2", "node-1", term, commit=commit, hint_index=current_ns or bench.clock_ns))
 
 
 def test_a_follower_that_catches_up_is_as_old_as_the_last_commit_index_that_it_has_reached(three: Bench) -> None:
