@@ -41,5 +41,5 @@ def test_an_upgraded_node_says_to_finalize_first_and_that_advice_works(tmp_path)
             features.wait_for_version(node, OLDEST_PROTOCOL_VERSION)
         assert upgraded.stop() == 0
         upgraded.start()
-        eventually(lambda: upgraded.put("later", "new")[0] < 300, what="a write through the upgraded node")
+        eventually(lambda: upgraded.put("later", "new")[0] < 300, what="a write through it", ignoring=OSError)
         assert upgraded.get("k")[1]["value"] == "old"

@@ -68,6 +68,7 @@ def test_a_pooled_session_is_shared_without_side_effects(server: Server) -> None
         mirror_at(replace(settings(server, "node_2"), port=port), node_id="node-2") as second,
     ):
         other.execute("CREATE TEMP TABLE kv (mine int); SET search_path TO public; SET TimeZone TO 'NZ'")
+        other.execute("DO 'BEGIN END'")       # loads PL/pgSQL, whose settings would otherwise appear with the views
         before = other.execute(state).fetchone()
         for index in (0, 1):
             write(first, index, index + 1, {b"first": record(1, b"%d" % index)})
