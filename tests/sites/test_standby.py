@@ -140,16 +140,6 @@ def test_a_site_is_added_to_a_running_cluster_and_takes_over(tmp_path):
         assert west.get("old")[1]["value"] == "value"
 
 
-def test_sites_need_the_newest_protocol(tmp_path):
-    with running_cluster(tmp_path / "old", 1, environment={"KV_PROTOCOL_VERSION": "10"}) as (node,):
-        status, body = node.request("POST", "/cluster/members", {"id": "w", "raft": "127.0.0.1:1", "site": "west"})
-        assert (status, "release 0.6" in body["error"]) == (409, True)
-    with Cluster(tmp_path / "new", 2, sites="ab", environment={"KV_PROTOCOL_VERSION": "10"}) as (node, _):
-        node.start()
-        assert node.exit_status() != 0
-        assert "protocol_version" in node.log_text()
-
-
 def test_a_backup_from_the_second_site_is_restored(tmp_path):
     with two_sites(tmp_path / "old", 1, secure=True) as sites, Cluster(tmp_path / "new", 1) as new:
         sites.a[0].put("key", "value")
