@@ -81,6 +81,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if shared := [name for name, count in Counter(item.nodeid for item in items).items() if count > 1]:
         raise pytest.UsageError(f"several tests have the ID {shared[0]}, and xdist would run only one of them")
     for item in items:
+        if item.nodeid.startswith("tests/console/"):        # Chromium would otherwise start once for each file
+            item.add_marker(pytest.mark.xdist_group("console"))
         # The tests of one file often share a cluster, so they stay in one worker.
         if item.get_closest_marker("e2e") and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(f"{item.path.parent.name}.{item.path.stem}"))

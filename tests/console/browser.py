@@ -37,6 +37,9 @@ FLAGS = (
     "--disable-default-apps",
     "--disable-extensions",
     "--disable-sync",
+    # Each window would start renderers for its own toolbar, and a spare one, which take a third of a page's CPU time.
+    "--disable-features=InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton,"
+    "SpareRendererForSitePerProcess",
     "--disable-background-timer-throttling",
     "--disable-renderer-backgrounding",
     "--hide-scrollbars",
