@@ -120,11 +120,14 @@ class ChangeHistory:
             self.flush()
             self.files.sync(done)
 
-    def restart(self) -> None:
-        """Begin again after a snapshot has replaced the state, or a promotion has skipped revisions."""
+    def restart(self, *, is_gap: bool = True) -> None:
+        """Begin again after a snapshot has replaced the state, or a promotion has skipped revisions.
+
+        Skipped revisions are not a gap: no peer has them, so readers must not wait for a copy.
+        """
         self._segment = None
         if self.files is not None:
-            self.files.restart(self._table.revision)
+            self.files.restart(self._table.revision, is_gap=is_gap)
 
     # -- reading -------------------------------------------------------------------------------------------------------
 

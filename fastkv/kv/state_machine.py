@@ -203,7 +203,7 @@ class StateMachine:
     def _skip_to(self, revision: int, *, compacts: bool) -> None:
         """Skip the revisions of the writes that a promotion or a restore has lost. Clients may have seen them."""
         self.table.skip_revisions(revision, compacts=compacts)
-        self.history.restart()
+        self.history.restart(is_gap=False)
 
     def _meta(self) -> StoreMeta:
         index, term = self.applied_index, self.applied_term

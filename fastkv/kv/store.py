@@ -158,8 +158,8 @@ class HistoryStore(Protocol):
     def limit_disk(self, total_bytes: int, room_bytes: int) -> None:
         """Stay within `total_bytes`, and grow by at most `room_bytes`, which may be negative."""
 
-    def restart(self, revision: int) -> None:
-        """Drop everything, and continue after `revision`."""
+    def restart(self, revision: int, *, is_gap: bool = True) -> None:
+        """Drop everything, and continue after `revision`. `is_gap` says whether peers may have the earlier changes."""
 
 
 class StoreView(Protocol):

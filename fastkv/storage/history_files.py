@@ -187,11 +187,12 @@ class HistoryFiles:
             count += 1
         self._drop(count)
 
-    def restart(self, revision: int) -> None:
-        """Drop everything, and continue after `revision`."""
+    def restart(self, revision: int, *, is_gap: bool = True) -> None:
+        """Drop everything, and continue after `revision`. `is_gap` says whether peers may have the earlier changes."""
         self._drop(len(self._segments))
         self.last = revision
-        self._on_gap()
+        if is_gap:
+            self._on_gap()
 
     def _drop(self, count: int) -> None:
         if count:
