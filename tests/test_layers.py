@@ -319,12 +319,11 @@ OF_ONE_REQUEST = {
 SWITCHED = {"hold", "on_command", "on_idle", "on_script_command"}
 """These are None unless a mode is on, such as MONITOR, so that compiled code makes no call otherwise."""
 COMPILED_SLOTS = {
-    "clock", "count_subscribers", "defer", "find_stored", "has_lease", "on_corrupt", "on_issue", "on_slow", "postpone",
-    "random_bits", "read_later", "server_commands",
+    "count_subscribers", "defer", "find_stored", "on_corrupt", "on_issue", "on_slow", "read_later", "server_commands",
 }  # fmt: skip
 """Known exceptions: attributes of objects in `_core/`, which their owners set while the node is being built."""
-OTHERS = {"_is_executor_idle", "on_local_outcomes", "on_local_refusal", "on_release"}
-"""Known exceptions in the write paths."""
+OTHERS = {"_is_executor_idle"}
+"""A bound method of an object that is replaced in each term. Keeping it saves a lookup by name."""
 
 
 def is_function(declaration):

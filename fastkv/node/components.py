@@ -2,6 +2,7 @@
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.read_batch import ReadBatch
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.engine import Engine
@@ -88,10 +89,9 @@ class Components:
             self.machine.table, self.host.run_soon,
             value_limit_bytes=parameters.value_limit_bytes, open_limit_bytes=parameters.open_limit_bytes,
             queue_limit_bytes=parameters.waiting_limit_bytes // 2,
+            clock=self.host.clock, random_bits=self.raft.rng.getrandbits, postpone=self._postpone_read,
         )  # fmt: skip
         self.ingress.databases = parameters.databases
-        self.ingress.clock = self.host.clock
-        self.ingress.random_bits = self.raft.rng.getrandbits
         self.watches = WatchRegistry(
             self.machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
             progress_ticks=parameters.watch_progress_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
@@ -178,8 +178,8 @@ class Components:
         engine.count_subscribers, engine.cursors.on_issue = listeners.count_subscribers, listeners.on_cursor
         engine.scripts.server_commands = listeners.server_commands
         engine.set_redirect(listeners.redirect)
-        ingress = CommandIngress(self.ingress, engine, self.reads.read_time)
-        ingress.has_lease = self.reads.has_lease if parameters.redis_lease_reads else None
+        has_lease = self.reads.has_lease if parameters.redis_lease_reads else None
+        ingress = CommandIngress(self.ingress, engine, self.reads.read_time, has_lease)
         self.command_leader = CommandLeader(
             parameters, raft, machine, host.transport, ingress,
             time=self.time, guard=self.guard, backpressure=self.backpressure, gossip=self.gossip,
@@ -216,6 +216,9 @@ class Components:
         )  # fmt: skip
 
     # -- changes that concern several components -----------------------------------------------------------------------
+
+    def _postpone_read(self, nbytes: int) -> ReadBatch | None:
+        return self.reads.postpone(nbytes)
 
     def _writes_released(self) -> None:
         self.proposer.route_waiting()

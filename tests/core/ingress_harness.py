@@ -23,6 +23,15 @@ def put_body(key: bytes, value: bytes = b"", **options: object) -> bytes:
     return encode_command(Kind.ENTRY_PUT, key, value, **options)  # type: ignore[arg-type]
 
 
+def new_ingress(table: Table, on_wake, **changes) -> Ingress:
+    """Return an ingress without a queue, whose clock stands still and which postpones no read."""
+    defaults = {
+        "value_limit_bytes": VALUE_LIMIT, "open_limit_bytes": OPEN_LIMIT, "queue_limit_bytes": 0,
+        "clock": lambda: 0, "random_bits": lambda bits: 2, "postpone": lambda nbytes: None,
+    }  # fmt: skip
+    return Ingress(table, on_wake, **defaults | changes)
+
+
 class IngressHarness:
     """An ingress over an empty table, and the answers of those who asked."""
 
@@ -30,11 +39,7 @@ class IngressHarness:
         self.store: dict[bytes, bytes] = {}
         self.table = Table(self.store.get)
         self.wakes = 0
-        self.ingress = Ingress(
-            self.table, self.woken,
-            value_limit_bytes=VALUE_LIMIT, open_limit_bytes=OPEN_LIMIT, queue_limit_bytes=queue_limit_bytes,
-        )  # fmt: skip
-        self.ingress.random_bits = lambda bits: 2
+        self.ingress = new_ingress(self.table, self.woken, queue_limit_bytes=queue_limit_bytes)
         self.outbox = Outbox()
         self.errors: list[BaseException] = []
         self.sink = CallbackSink(self.outbox, self.errors.append)

@@ -2,13 +2,13 @@
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Status
-from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.state.apply import Table
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.results import Failure
 from fastkv.wire.requests import Get, GrantLease, RevokeLease, Txn
+from tests.core.ingress_harness import new_ingress
 
 
 def reraise(error):
@@ -20,7 +20,7 @@ class Node:
 
     def __init__(self):
         self.table = Table({}.get)
-        self.ingress = Ingress(self.table, lambda: None, value_limit_bytes=1 << 20, open_limit_bytes=1 << 24)
+        self.ingress = new_ingress(self.table, lambda: None, value_limit_bytes=1 << 20, open_limit_bytes=1 << 24)
         self.kv = KeyValueService(self, None)
         self.index = 1
 

@@ -13,12 +13,12 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.apply import Table
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.chaos.local.polling import until
+from tests.core.ingress_harness import new_ingress
 
 HELLO_LIMIT = 4096
 FRAME_LIMIT = 300_000
@@ -63,8 +63,7 @@ class Server:
         self.table = Table({}.get)
         self.receive_budget = ReceiveBudget(1 << 20)
         self.outbox = Outbox()
-        self.ingress = Ingress(self.table, self._woken, value_limit_bytes=200_000, open_limit_bytes=1 << 24)
-        self.ingress.random_bits = lambda bits: 2
+        self.ingress = new_ingress(self.table, self._woken, value_limit_bytes=200_000, open_limit_bytes=1 << 24)
         self.connections: list[ObservedConnection] = []
         self.lost: list[BinaryConnection] = []
         self.protocol_errors: list[tuple[int, str]] = []

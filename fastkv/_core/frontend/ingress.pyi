@@ -19,12 +19,12 @@ class Ingress:
     refuse_writes: int
     growth_limit_bytes: int
     refuse_reads: int
-    postpone: Callable[[int], ReadBatch | None] | None
+    postpone: Callable[[int], ReadBatch | None]
     separates_keep_alives: bool
     age_ms: int
     age_measured_ns: int
-    clock: Callable[[], int] | None
-    random_bits: Callable[[int], int] | None
+    clock: Callable[[], int]
+    random_bits: Callable[[int], int]
     open_limit_bytes: int
     def __init__(
         self,
@@ -33,7 +33,10 @@ class Ingress:
         *,
         value_limit_bytes: int,
         open_limit_bytes: int,
-        queue_limit_bytes: int = 0,
+        queue_limit_bytes: int,
+        clock: Callable[[], int],
+        random_bits: Callable[[int], int],
+        postpone: Callable[[int], ReadBatch | None],
     ) -> None: ...
     def submit_frame(self, sink: Sink, request_id: int, opcode: int, body: bytes, db: int = 0) -> None: ...
     def submit(

@@ -76,11 +76,12 @@ cdef class Ingress:
 
     `value_limit_bytes` bounds one value. `open_limit_bytes` bounds each proposal batch and the keys of each read batch.
     Full proposal batches are queued until they reach `queue_limit_bytes`. Further requests fail with OVERLOADED.
+    ingress.pxd describes the three functions at the end.
     """
 
     def __init__(
         self, Table table not None, on_wake, *, Py_ssize_t value_limit_bytes, Py_ssize_t open_limit_bytes,
-        Py_ssize_t queue_limit_bytes=0,
+        Py_ssize_t queue_limit_bytes, clock, random_bits, postpone,
     ):
         self.table = table
         self.on_wake = on_wake
@@ -100,7 +101,7 @@ cdef class Ingress:
         self.refuse_reads = Status.OK
         self.age_ms = 0
         self.age_measured_ns = 0
-        self.clock = self.random_bits = None
+        self.clock, self.random_bits, self.postpone = clock, random_bits, postpone
 
     cdef int wake(self) except -1:
         if not self.awake:
@@ -342,7 +343,7 @@ cdef class Ingress:
         This reads the clock because, after the process was paused, a stale read is served before the node runs again.
         """
         cdef int64_t passed_ns
-        if self.age_ms == AGE_UNKNOWN or self.clock is None:
+        if self.age_ms == AGE_UNKNOWN:
             return self.age_ms
         passed_ns = max(0, <int64_t>self.clock() - self.age_measured_ns)
         return min(<int64_t>self.age_ms + passed_ns // 1_000_000, <int64_t>AGE_UNKNOWN - 1)
@@ -362,7 +363,7 @@ cdef class Ingress:
         if not self.table.lookup(key, key_bytes, &record, &record_bytes):
             status = Status.KEY_NOT_FOUND
             record_bytes = 0
-        if record_bytes > LARGE_RECORD_BYTES and self.postpone and (later := self.postpone(record_bytes)) is not None:
+        if record_bytes > LARGE_RECORD_BYTES and (later := self.postpone(record_bytes)) is not None:
             return postpone_stale(self, later, sink, request_id, (<const char*>key)[:key_bytes])
         if record_bytes and needs_shift(record, self.table.leases.offset_ms):
             shifted = copy_shifted(record, record_bytes, self.table.leases.offset_ms)

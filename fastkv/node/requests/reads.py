@@ -86,7 +86,6 @@ class ReadPath:
         self._held_since = 0
         self._deadline = parameters.request_timeout_ticks
         """Of the batch that is being served, or else of a read that arrives now."""
-        ingress.postpone = self._postpone
         self._admit_reply = admit_reply
 
     @property
@@ -226,7 +225,8 @@ class ReadPath:
             return self._raft.applied_index, batch, deadline, machine.disk_reader.request_fetch()
         return self._raft.applied_index + 1, batch, deadline, 0
 
-    def _postpone(self, nbytes: int) -> ReadBatch | None:
+    def postpone(self, nbytes: int) -> ReadBatch | None:
+        """Return the batch in which the read of a large value must wait, or None if it may be served now."""
         if self._admit_reply(nbytes):
             return None
         if self._postponed_count >= MAX_POSTPONED:

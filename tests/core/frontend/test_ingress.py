@@ -5,12 +5,11 @@ import struct
 import pytest
 
 from fastkv._core.codes import CommandFlag, Consistency, FrameFlag, Kind, Opcode, Status
-from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.limits import Limit, refusal
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import Entry
-from tests.core.ingress_harness import OPEN_LIMIT, VALUE_LIMIT, IngressHarness, get_body, put_body
+from tests.core.ingress_harness import OPEN_LIMIT, VALUE_LIMIT, IngressHarness, get_body, new_ingress, put_body
 
 
 def delete_body(key: bytes) -> bytes:
@@ -190,7 +189,7 @@ def test_a_full_batch_rejects_writes_and_the_next_one_accepts_them(harness: Ingr
 
 def test_one_write_is_always_accepted_however_small_the_limit() -> None:
     harness = IngressHarness()
-    harness.ingress = Ingress(harness.table, harness.woken, value_limit_bytes=VALUE_LIMIT, open_limit_bytes=10)
+    harness.ingress = new_ingress(harness.table, harness.woken, value_limit_bytes=VALUE_LIMIT, open_limit_bytes=10)
     assert harness.ask(Opcode.PUT, put_body(b"k", bytes(100))) == []
     assert harness.ask_now(Opcode.PUT, put_body(b"k", bytes(100)))[0] == Status.OVERLOADED
 

@@ -31,7 +31,7 @@ class Redis(Native):
     def __init__(self):
         super().__init__()
         engine = Engine(self.table, value_limit_bytes=VALUE_LIMIT, client_limit_bytes=1 << 20, databases=1, seed=1)
-        self.front = CommandIngress(self.ingress, engine, lambda: (0, True))
+        self.front = CommandIngress(self.ingress, engine, lambda: (0, True), None)
 
     def write(self, number):
         if (batch := self.front.open_writes()) is None:

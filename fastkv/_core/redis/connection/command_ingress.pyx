@@ -54,8 +54,8 @@ cdef CommandBatch close_writes(CommandIngress owner):
 cdef class CommandIngress:
     """`read_time()` returns the cluster time, and whether the log can delete the keys that have expired by then."""
 
-    def __init__(self, Ingress ingress not None, Engine engine not None, read_time):
-        self.ingress, self.engine, self.read_time = ingress, engine, read_time
+    def __init__(self, Ingress ingress not None, Engine engine not None, read_time, has_lease):
+        self.ingress, self.engine, self.read_time, self.has_lease = ingress, engine, read_time, has_lease
         self.reader, self.read_limit = engine.copy_for(ingress.table), ingress.table.slice_work // READ_SHARE
         self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
         self.arguments, self.replies = Arguments(), Arguments()
