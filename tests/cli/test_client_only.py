@@ -26,6 +26,11 @@ def test_local_commands_print_the_same(installed: ClientOnly, command: str) -> N
     assert installed.output(*command.split()) == CliRunner().invoke(cli, command, prog_name="fastkv").output
 
 
+def test_the_simulated_platform_holds_for_code_that_runs_often(installed: ClientOnly) -> None:
+    program = "__name__ = 'fastkv.example'; print(*{sys.platform for _ in range(100)})"
+    assert installed.run(program=program) == (0, "win32\n", "")
+
+
 def test_help_lists_client_and_server_commands(installed: ClientOnly) -> None:
     assert {"serve", "get", "chaos"} <= set(installed.output("--help").split())
 

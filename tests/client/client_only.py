@@ -46,10 +46,12 @@ def reject_linux_files(event, arguments):
 sys.addaudithook(reject_linux_files)
 
 # Libraries choose their implementation by the real platform, so only fastkv's modules may see the simulated one.
+# The interpreter would bypass a property once it has specialized the code.
 class Sys(type(sys)):
-    @property
-    def platform(self):
-        return {platform!r} if sys._getframe(1).f_globals.get("__name__", "").startswith("fastkv.") else "linux"
+    def __getattribute__(self, name):
+        if name == "platform" and sys._getframe(1).f_globals.get("__name__", "").startswith("fastkv."):
+            return {platform!r}
+        return super().__getattribute__(name)
 
 sys.__class__ = Sys
 """
