@@ -20,12 +20,10 @@ if TYPE_CHECKING or COMPILED:
     from fastkv._core.client.escape import escape, escape_bytes, format_page
     from fastkv._core.client.items import ItemFactory
     from fastkv._core.codes import (
-        DATABASE_MIN_VERSION,
         FRAME_HEADER_BYTES,
         MAX_KEY_BYTES,
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
-        OLD_KEY_BYTES,
         OPEN_SESSION,
         PRIVATE_DB,
         RESULT_BYTES,
@@ -51,12 +49,10 @@ if TYPE_CHECKING or COMPILED:
 else:
     from fastkv.codec.batch import Batch, dispatch_responses, encode_reads, encode_writes
     from fastkv.codec.codes import (
-        DATABASE_MIN_VERSION,
         FRAME_HEADER_BYTES,
         MAX_KEY_BYTES,
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
-        OLD_KEY_BYTES,
         OPEN_SESSION,
         PRIVATE_DB,
         RESULT_BYTES,
@@ -82,8 +78,8 @@ else:
     from fastkv.codec.items import ItemFactory
 
 __all__ = [
-    "COMPILED", "DATABASE_MIN_VERSION", "FRAME_HEADER_BYTES",
-    "MAX_KEYS_PER_ENTRY", "MAX_KEY_BYTES", "MAX_STEPS", "OLD_KEY_BYTES", "OPEN_SESSION", "OPERATIONS",
+    "COMPILED", "FRAME_HEADER_BYTES",
+    "MAX_KEYS_PER_ENTRY", "MAX_KEY_BYTES", "MAX_STEPS", "OPEN_SESSION", "OPERATIONS",
     "PRIVATE_DB", "RESULT_BYTES", "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "TXN_ETCD_RULES", "TXN_WIDE", "Batch",
     "Cause", "CommandFlag", "CompareTarget", "Consistency", "FrameFlag", "FrameReader", "FrameTooLarge", "ItemFactory",
     "Kind", "LeaseOp", "Opcode", "Relation", "ScanFlag", "Status", "dispatch_responses", "encode_command",

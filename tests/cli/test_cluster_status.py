@@ -30,7 +30,8 @@ def answer_with(monkeypatch: pytest.MonkeyPatch, ask: Any) -> None:
 def said(own: str, state: str, leader: str | None, term: int = 3) -> dict[str, Any]:
     node = {"id": own, "address": f"{own}:1", "is_leader": state == "Leader", "state": state, "term": term}
     known = None if leader is None else {"id": leader, "address": f"{leader}:1"}
-    return {"local_node_id": own, "is_leader": state == "Leader", "nodes": {own: node}, "leader": known}
+    fields = {"is_leader": state == "Leader", "nodes": {own: node}, "leader": known}
+    return {"local_node_id": own, "protocol_version": 12, **fields}
 
 
 @pytest.mark.parametrize(
