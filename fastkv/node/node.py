@@ -156,8 +156,8 @@ class Node(NodeState):
         parts = self.parts
         if (taken := self.ingress.take_writes()) is not None:
             batch, waiters = taken
-            parts.writes.submit(batch, waiters, parts.ticks.request_now)
-            parts.batcher.proposed(batch.count, parts.ticks.now)
+            count = parts.writes.submit(batch, waiters, parts.ticks.request_now)
+            parts.batcher.proposed(count, parts.ticks.now)
         if (taken := self.ingress.take_keep_alives()) is not None:
             batch, waiters = taken
             parts.writes.submit(batch, waiters, parts.ticks.request_now)

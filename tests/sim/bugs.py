@@ -254,6 +254,21 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(NativeOrigin, "admit", admit_again)
 
 
+@bug(
+    "forward-no-gap",
+    "a node resends its writes although a snapshot may have replaced their entries",
+    faults=(("cut off leader", 2), ("split", 1)),
+    changes=(),
+    lasting_us=500 * MS,
+    fault_us=(300 * MS, 600 * MS),
+    patience=5,
+    snapshot_log_bytes=1,
+    checkpoint_log_bytes=1000,
+)
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(NativePath, "installed", return_value=None)
+
+
 @bug("sessions-not-in-snapshot", "a snapshot leaves out the clients' sessions")
 def _() -> AbstractContextManager[Any]:
     make_snapshot = MemoryStore._make_snapshot

@@ -325,7 +325,7 @@ class CommandLeader:
     def follow_applied(self) -> None:
         """Act on the entries that were applied since the last call."""
         self._release_confirmed()
-        if self._term:
+        if self._term and self._origins:        # only these have blocked commands
             self._executor.wake_for_deleted_streams()
 
     def _release_confirmed(self) -> None:

@@ -7,17 +7,22 @@ from fastkv.node.requests.pending_batch import DONE, PendingBatch
 
 
 class PendingCommands(PendingBatch):
-    """A batch of Redis requests. The fields other than `batch` describe its latest attempt."""
+    """A batch of Redis requests. The fields other than `batch` and `data` describe its latest attempt."""
 
     def __init__(self, batch: CommandBatch) -> None:
-        super().__init__(batch.waiters, batch.data, len(batch))
-        self.batch = batch
+        data = batch.data
+        super().__init__(batch.waiters, len(batch), len(data))
+        self.batch, self.data = batch, data
         self.revision = 0
         """This node's revision at the start. The requests see at least that state."""
         self.refusal: tuple[int, int] | None = None
         """(executed requests, status), until the replies of those requests have arrived."""
         self.scripts: list[bytes] | None = None
         """The names of the scripts whose sources the first frame carried."""
+
+    @property
+    def frame_bytes(self) -> int:
+        return len(self.data)
 
 
 class BlockedCommand(PendingCommands):

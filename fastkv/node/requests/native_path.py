@@ -7,6 +7,8 @@ A client can have writes in several batches. So these are sent in the order of t
 attempts of earlier terms are settled. `proposer` is the leader's side.
 """
 
+from collections.abc import Callable
+
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import FrameFlag, Status
 from fastkv._core.frontend.ingress import Ingress
@@ -30,11 +32,15 @@ from fastkv.wire.peer import BATCH_MISSING, decode_forward_reply, encode_forward
 class PendingEntries(PendingBatch):
     """A native batch."""
 
-    def __init__(self, entries: EntryBatch, waiters: Waiters) -> None:
-        super().__init__(waiters, entries.data, entries.count)
+    def __init__(self, entries: EntryBatch, waiters: Waiters, nbytes: int) -> None:
+        super().__init__(waiters, entries.count, nbytes)
         self.entries = entries
         self.is_tagged = False
         """Whether its latest attempt has a tag. Before protocol 12, it has none, and must not be repeated."""
+
+    @property
+    def frame_bytes(self) -> int:
+        return self.entries.nbytes
 
     def remaining_entries(self) -> EntryBatch:
         """Return the entries of the latest attempt."""
@@ -42,7 +48,7 @@ class PendingEntries(PendingBatch):
             return self.entries
         mark("rest of a batch sent again")
         rest = self.entries.slice(self.attempt.skip, self.count)
-        rest.check_commands(len(self.data))     # sets `needs_time`
+        rest.check_commands(rest.nbytes)     # sets `needs_time`
         return rest
 
 
@@ -84,6 +90,7 @@ class NativePath(WritePath[PendingEntries]):
         self._appended = proposer.appended
         self._backpressure = backpressure
         self._results = WriteBuffer()
+        self._take_results: Callable[[], bytes] = self._results.take        # saves a lookup by name
         self._sent_term = 0
         """The term of all active attempts."""
 
@@ -97,14 +104,14 @@ class NativePath(WritePath[PendingEntries]):
 
     # -- sending -------------------------------------------------------------------------------------------------------
 
-    def submit(self, entries: EntryBatch, waiters: Waiters, now: int) -> None:
-        """Accept a batch from the ingress."""
+    def submit(self, entries: EntryBatch, waiters: Waiters, now: int) -> int:
+        """Accept a batch from the ingress, and return the number of its writes."""
         self._now = now
-        pending = PendingEntries(entries, waiters)
-        if self._raft.leader_state is not None and self._is_next:
-            pending.nbytes = 0      # the proposer and Raft have their own limits
+        is_local = self._raft.leader_state is not None and self._is_next      # the proposer has a budget of its own
+        pending = PendingEntries(entries, waiters, 0 if is_local else entries.nbytes)
         if self._accept(pending):
             self._route(pending)
+        return pending.count
 
     def advance(self, now: int) -> None:
         """Send the batches that have waited, if that has become possible."""
@@ -200,7 +207,7 @@ class NativePath(WritePath[PendingEntries]):
                 count = machine.apply(segment, index, min(last, proposal.last_index), self._results) + 1 - index
                 if count:
                     proposal.missing -= count
-                    proposal.deliver(self._results.take(), index - proposal.first_index, count)
+                    proposal.deliver(self._take_results(), index - proposal.first_index, count)
                 index += count
             if machine.ticket or machine.is_applying or (index <= last and machine.is_paused):
                 break
@@ -218,7 +225,7 @@ class NativePath(WritePath[PendingEntries]):
                 mark("forwarded batch found in the log")
                 proposal = LocalProposal(self, pending, pending.entries, self._raft.node_id)
                 proposal.first_index, proposal.last_index = index, index + proposal.count - 1
-                self._appended.items.appendleft(proposal)
+                self._appended.items.insert(0, proposal)
                 return proposal
         return None
 

@@ -50,8 +50,8 @@ NO_ATTEMPT: Final = Attempt(0, 0, "", 0)
 class PendingBatch:
     """A batch with requests that have no reply yet."""
 
-    def __init__(self, waiters: Waiters, data: bytes, count: int) -> None:
-        self.waiters, self.data, self.count = waiters, data, count
+    def __init__(self, waiters: Waiters, count: int, nbytes: int) -> None:
+        self.waiters, self.count = waiters, count
         self.state = UNSENT
         self.attempt = NO_ATTEMPT
         """The latest one."""
@@ -63,8 +63,13 @@ class PendingBatch:
         """Whether the leader has rejected that stamp. The batch then only waits for this node to apply the change."""
         self.may_block = False
         self.answered = self.leader_deadline = self.deadline = 0
-        self.nbytes = len(data)
+        self.nbytes = nbytes
         """What it counts towards the node's limit for waiting requests."""
+
+    @property
+    def frame_bytes(self) -> int:
+        """The size of what is sent to the leader."""
+        raise NotImplementedError
 
     def move(self, state: BatchState) -> None:
         """Change the state. Raises AssertionError if that is not allowed."""

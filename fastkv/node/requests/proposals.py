@@ -1,6 +1,5 @@
 """Batches of native writes on their way through a leader's log, and the receivers of their results."""
 
-from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -94,7 +93,7 @@ class ProposalQueue:
     """
 
     def __init__(self) -> None:
-        self.items: deque[Proposal] = deque()
+        self.items: list[Proposal] = []     # it is short, and mypyc calls a deque's methods by name
 
     def next_from(self, index: int, term: int) -> Proposal | None:
         """Return the first proposal of `term` with entries at or after `index`, and discard the earlier ones."""
@@ -105,7 +104,7 @@ class ProposalQueue:
                 break
             if first.term == term and first.last_index >= index:
                 return first
-            items.popleft()
+            items.pop(0)
             if first.missing:
                 first.lose()
         return None
@@ -114,13 +113,12 @@ class ProposalQueue:
         """Remove and return the proposals that have timed out. They may still be applied."""
         expired = []
         while self.items and self.items[0].deadline <= now:
-            expired.append(self.items.popleft())
+            expired.append(self.items.pop(0))
         return expired
 
     def take_all(self) -> list[Proposal]:
         """Remove and return all proposals."""
-        taken = list(self.items)
-        self.items.clear()
+        taken, self.items = self.items, []
         return taken
 
     def check_invariants(self) -> None:

@@ -78,7 +78,7 @@ class WritePath[Batch: PendingBatch]:
     @property
     def largest_sent_bytes(self) -> int:
         """The size of the largest batch that the leader has not answered."""
-        return max([len(each.data) for each in self._active.values()]) if self._active else 0
+        return max([each.frame_bytes for each in self._active.values()]) if self._active else 0
 
     # -- what each format implements -----------------------------------------------------------------------------------
 
