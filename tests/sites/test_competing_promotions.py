@@ -45,6 +45,7 @@ def wait_for_a_later_time(node):
 
 def wait_for_version(nodes, version):
     eventually(lambda: all(node.status()["protocol_version"] >= version for node in nodes), what="the version")
+    replicate(*nodes)
 
 
 @pytest.mark.parametrize("order", ["cb", pytest.param("bc", marks=pytest.mark.long)])
@@ -119,7 +120,8 @@ def test_a_repeated_promotion_takes_no_step_that_a_later_one_would_miss(tmp_path
         later = write(old, "last")
         start([new])
         eventually(lambda: is_superseded(new), what="the first contact")
-        assert (old.put("accepted", "")[0], old.problems(), old.status()["site"]["doubt"]) == (201, "", "")
+        eventually(lambda: not old.status()["site"]["doubt"], what="the status of the other site")
+        assert (old.put("accepted", "")[0], old.problems()) == (201, "")
         assert all(first < last for first, last in zip(earlier, later, strict=True))
 
 

@@ -105,8 +105,7 @@ def test_a_rejoin_reports_what_it_discards_and_asks_first(tmp_path):
     with two_sites(tmp_path, 1, secure=True) as sites:
         with redis_client(sites.a[0]) as old, binary_client(sites.a[0], db=3) as third:
             old.mset(dict.fromkeys(["kept", "deleted there", *MANY, *LONG], ""))
-            replicate(*sites.b)
-            third.put(b"\xff", "")      # after a restart, b knows that the entries before this are committed
+            third.put(b"\xff", "")
             replicate(*sites.b)
             kill(sites.b)
             old.delete(*MANY, *LONG[::2]), third.delete(b"\xff"), old.set("lost", "")

@@ -81,7 +81,7 @@ def test_a_rebuilt_site_stops_for_good_and_its_advice_loses_nothing(tmp_path):
             start([a])
             put(a, "rebuilt")
         assert a.exit_status() == 1
-        assert reports([b])
+        eventually(lambda: reports([b]), what="the report")
         assert SAME_NAME in b.log_text()
         with sites.cut():
             a.start()
@@ -104,9 +104,7 @@ def test_a_removed_site_stops_for_good_after_a_drill_until_an_operator_deletes_t
         kill([a])
         sites.promote("b")
         start([a])
-        eventually(lambda: a.health()["status"] == "ok" or a.status()["site"]["lost_after_revision"] is not None)
-        if is_superseded(a):
-            sites.rejoin("a")
+        sites.rejoin("a")
         sites.switch("a")
         replicate(b)
         kill([a])

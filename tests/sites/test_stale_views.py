@@ -64,8 +64,9 @@ def test_the_status_fails_while_two_sites_take_writes(tmp_path):
 def test_the_active_site_is_promoted_again_while_the_other_may_have_been(tmp_path):
     with two_sites(tmp_path, 1) as sites:
         (a,), (b,) = sites.a, sites.b
+        eventually(lambda: b.status()["protocol_version"] >= 12, what="the version that records a promotion's time")
         replicate(b)
-        assert "already active" in eventually(lambda: sites.attempt([a], "site", "promote", "a").stdout)
+        eventually(lambda: "already active" in sites.attempt([a], "site", "promote", "a").stdout)
         kill([a])
         sites.promote("b")
         b.put("in-b", "saved")

@@ -35,10 +35,11 @@ def sites(tmp_path_factory):
 def test_only_the_first_site_votes(sites):
     members = sites.run(sites.b, "member", "list")["members"]
     assert [(each["site"], each["role"]) for each in members] == [("a", "voter")] * 3 + [("b", "learner")] * 3
-    table = sites.attempt(sites.a, "site", "status").stdout
-    assert [line.split()[1:6] for line in table.splitlines()[1:]] == [
-        ["a", "active", "3", "of", "3"], ["b", "standby", "3", "of", "3"],
-    ]  # fmt: skip
+
+    def table():
+        return [line.split()[1:6] for line in sites.attempt(sites.a, "site", "status").stdout.splitlines()[1:]]
+
+    eventually(lambda: table() == [["a", "active", "3", "of", "3"], ["b", "standby", "3", "of", "3"]])
     assert "is not active" in sites.refusal(sites.a, "member", "promote", "node-4")
 
 

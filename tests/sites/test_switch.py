@@ -62,7 +62,8 @@ def test_writes_watches_locks_and_blocked_pops_continue_there_and_back(sites):
 def test_a_site_without_a_majority_is_refused(sites):
     sites.switch("a")
     kill(sites.b[1:])
-    assert "reachable: node-4\n" in sites.refusal(sites.a, "site", "switch", "b", "--wait", 2)
+    # On a busy machine, node-4 may lag or reply late too.
+    eventually(lambda: "reachable: node-4\n" in sites.refusal(sites.a, "site", "switch", "b", "--wait", 2))
     assert "not found; the sites are a, b" in sites.refusal(sites.a, "site", "switch", "c")
     assert sites_of(sites.cluster.leader())["a"]["state"] == "active"
     start(sites.b[1:])
@@ -71,11 +72,17 @@ def test_a_site_without_a_majority_is_refused(sites):
 def test_a_switch_that_a_crash_of_all_nodes_interrupts_is_repeated(sites):
     sites.switch("a")
     sites.set_link(Rule(delay_s=0.1))
-    leader = sites.cluster.leader()
-    leader.put("before", "kept")
+    leader, attempts = sites.cluster.leader(), []
+    with binary_client(leader) as kv:
+        kv.put("before", "kept")
+
+    def has_begun():
+        if not attempts or attempts[-1].done():     # the command refuses while the site lags
+            attempts.append(pool.submit(sites.attempt, sites.a, "site", "switch", "b", "--wait", 3))
+        return sites_of(leader)["b"]["state"] != "standby"
+
     with ThreadPoolExecutor() as pool:
-        pool.submit(sites.attempt, sites.a, "site", "switch", "b", "--wait", 3)
-        eventually(lambda: sites_of(leader)["b"]["state"] != "standby", every_s=0.001)
+        eventually(has_begun, every_s=0.001)
         kill(sites.cluster)
     start(sites.cluster)
     sites.switch("b")

@@ -9,7 +9,7 @@ from fastkv.cli.output import Exit
 from fastkv.codec import Opcode
 from tests.framework.cluster import eventually
 from tests.shards.deployment import HIGH, LOW, Deployment
-from tests.sites.two_sites import ELECTIONS, kill, start
+from tests.sites.two_sites import ELECTIONS, kill, start, wait_until_durable
 
 pytestmark = pytest.mark.e2e
 
@@ -35,6 +35,8 @@ def test_each_command_continues_with_the_other_shards_and_a_repetition_finishes(
         with deployment.client() as kv:
             kv.put(LOW, "old"), kv.put(HIGH, "old")
             eventually(lambda: [node.health()["keys"] for node in new] == [1, 1], what="the replication")
+            for node in new:
+                wait_until_durable(node)
             kill(new)
             kv.put_many({tag + end: "lost" for tag in (LOW, HIGH) for end in ("", "missing", "retried")})
         kill(old)

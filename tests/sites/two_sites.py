@@ -65,10 +65,17 @@ def is_superseded(node):
 
 
 def replicate(*nodes):
-    """Wait until these nodes have all acknowledged writes."""
+    """Wait until these nodes have applied all acknowledged writes, and would keep them if they were killed."""
     for node in nodes:
         with binary_client(node) as kv:
             kv.get("anything")
+        wait_until_durable(node)
+
+
+def wait_until_durable(node):
+    """Wait until a node has written what it has applied. It may apply a committed entry first."""
+    applied = node.health()["applied_index"]
+    eventually(lambda: node.request("GET", "/cluster/log?limit=1")[1]["durable_index"] >= applied, what="the write")
 
 
 def kill(nodes):
