@@ -14,7 +14,7 @@ When the write of step 1 is durable, call `Raft.persisted(index, term)` with its
 
 from typing import Final
 
-from fastkv.model.raft_log_types import HardState, Segment
+from fastkv.model.raft_log_types import HardState
 from fastkv.raft.membership import Membership
 from fastkv.raft.messages import NO_SEGMENTS, Message
 from fastkv.raft.types import Leadership
