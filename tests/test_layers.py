@@ -369,6 +369,7 @@ def test_no_callback_is_assigned_after_construction():
     found = {name: path for path, tree in trees.items() for name in late_callbacks_in(tree, callbacks)}
     allowed = OF_ONE_REQUEST | SWITCHED | COMPILED_SLOTS | OTHERS
     assert not {name: path for name, path in found.items() if name not in allowed}
+    assert not allowed - found.keys(), "remove the exceptions that are not needed"
 
 
 def test_the_check_of_callbacks_can_fail():
