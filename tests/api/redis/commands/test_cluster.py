@@ -1,5 +1,6 @@
 """The cluster port describes a single shard in Redis' formats, and the other ports stay standalone."""
 
+import itertools
 import random
 import re
 import socket
@@ -37,18 +38,19 @@ def client(served) -> Client:
 def view(served, monkeypatch):
     """Return a function that sets what node-1 knows of three nodes. Node i has the cluster port 9000 + i.
 
-    The `upgraded` nodes name node-3 as the master, and the others run a release that names none.
+    The nodes name `master`, by default the leader.
     """
-    status = served.service.status()
+    status, epochs = served.service.status(), itertools.count(1)
     membership = Membership.of(Member(name, f"host-{name[-1]}:7", "") for name in NAMES)
 
-    def set_view(leader: str, *, down=(), exhausted=(), without_port=(), upgraded=()) -> None:
+    def set_view(leader: str, *, down=(), exhausted=(), without_port=(), master="") -> None:
         states = {name: DiskState.DISK_EXHAUSTED * (name in exhausted) for name in NAMES[1:]}
         peers = {name: SimpleNamespace(disk_state=state, applied_index=5) for name, state in states.items()}
         reports = {name: {"redis_cluster_port": 9000 + int(name[-1])} for name in NAMES if name not in without_port}
-        for name in upgraded:
-            master = Master(status.term + 1, 1, "node-3", HostPort("host-3", 7))
-            reports[name][REPORT_FIELD] = Report(Health.SERVING, master, 0).encode()
+        name = master or leader
+        chosen = Master(status.term + 1, next(epochs), name, HostPort(f"host-{name[-1]}", 7)) if name else None
+        for report in reports.values():
+            report[REPORT_FIELD] = Report(Health.SERVING, chosen, 0).encode()
         changed = replace(status, node_id="node-1", leader=leader, membership=membership, peers=peers, reports=reports)
         monkeypatch.setattr(served.service, "status", lambda: changed)
         monkeypatch.setattr(served.server.clients.masters, "_node", served.service)
@@ -60,9 +62,9 @@ def view(served, monkeypatch):
 @pytest.mark.parametrize(
     ("leader", "state", "expected"),
     [
-        ("node-2", {"upgraded": NAMES}, [3, 1, 2]),
-        ("node-2", {"upgraded": NAMES, "down": ["node-3"]}, [2, 1]),
-        ("node-2", {"upgraded": ["node-2"]}, [2, 1, 3]),
+        ("node-2", {"master": "node-3"}, [3, 1, 2]),
+        ("node-2", {"master": "node-3", "down": ["node-3"]}, [2, 1]),
+        ("node-2", {}, [2, 1, 3]),
         ("node-2", {"down": ["node-2"]}, [1, 3]),
         ("", {"down": ["node-3"]}, [1, 2]),
         ("node-2", {"exhausted": ["node-2"]}, [1, 3]),

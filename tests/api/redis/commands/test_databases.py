@@ -4,12 +4,14 @@ import asyncio
 import time
 from itertools import count
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.commands import databases
 from fastkv.api.redis.replies import CommandError, encode
+from fastkv.api.redis.session import Session
 from fastkv.service import paged_deletion
 from fastkv.service.results import Failure
 from tests.api.redis.client import OK, Client, parse, scanned, store
@@ -203,7 +205,8 @@ def test_a_flush_of_too_many_keys_does_not_try_one_entry(served, conn, monkeypat
     store(conn, list("abc"))
     store(served.connect("select 1"), list("de"))
     counts = record_deletions(monkeypatch)
-    monkeypatch.setattr(databases, "DIRECT_FLUSH", b"unknown")
+    too_large = CommandError("ERR the keys must be deleted by range", "TRANSACTION_TOO_LARGE")
+    monkeypatch.setattr(Session, "write", AsyncMock(side_effect=too_large))
     monkeypatch.setattr(databases, "max_changed_keys", lambda limits: 3)
     assert (conn(command), conn("dbsize")) == (OK, 0)
     assert [count for count in counts if count] == batches
