@@ -27,7 +27,7 @@ from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, Nodes
 from bench.processes import temporary_servers
 from tests.framework.apis import Api, Binary, Etcd, Http, Redis
-from tests.framework.cluster import Node, eventually
+from tests.framework.cluster import Node
 
 RECORDED = Path(__file__).with_suffix(".json")
 SETTINGS = {
@@ -126,9 +126,6 @@ def measure(
         third.start()
         nodes.leader(within_s=START_S, every_s=1)
         nodes.transfer_leadership(leader)
-        eventually(     # earlier releases begin with version 1, and need all nodes to leave it
-            lambda: leader.status()["protocol_version"] > 1, within_s=START_S, every_s=1, what="the protocol's upgrade"
-        )
         if is_sharded:
             init = [sys.executable, "-m", "fastkv", "shard", "init", leader.endpoint, "--timeout", str(START_S)]
             subprocess.run(init, check=True, stdout=subprocess.DEVNULL)

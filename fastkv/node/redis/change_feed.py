@@ -54,7 +54,7 @@ class ChangeFeed:
         self._machine, self._table, self._listener = machine, machine.table, listener
         self._revision, self._term = machine.revision, machine.applied_term
         self.footprint_term = 0
-        """The last term whose leader is known to log footprints."""
+        """The last term in which a footprint was applied."""
 
     @property
     def is_awaited(self) -> bool:
