@@ -58,20 +58,37 @@ def run(command: Sequence[str], extra_env: Variables, content: bytes) -> int:
 
     On Ctrl-C or SIGTERM, stop the command and wait for it. A second signal kills it.
     """
-    with tempfile.TemporaryFile() as file:
-        file.write(content)
-        file.seek(0)
-        child = subprocess.Popen(command, stdin=file, env=environment(extra_env), umask=umask.inherited())
+    child = None
     try:
-        try:
-            status = child.wait()
-        except KeyboardInterrupt as stop:
+        with tempfile.TemporaryFile() as file:
+            file.write(content)
+            file.seek(0)
+            with _deferring_signals():      # an exception inside Popen would leave the command running
+                child = subprocess.Popen(command, stdin=file, env=environment(extra_env), umask=umask.inherited())
+        status = child.wait()
+    except KeyboardInterrupt as stop:
+        if child is not None:
             if isinstance(stop, Terminated):    # on Ctrl-C, the terminal has already signalled the child
                 child.terminate()
             child.wait()
-            raise
+        raise
     finally:
-        if child.poll() is None:
+        if child is not None and child.poll() is None:
             child.kill()
             child.wait()
     return status if status >= 0 else 128 - status
+
+
+@contextlib.contextmanager
+def _deferring_signals() -> Iterator[None]:
+    """Run the handlers of Ctrl-C and SIGTERM only after the block. A signal mask would be inherited by children."""
+    received: list[int] = []
+    handled = [number for number in (signal.SIGINT, signal.SIGTERM) if callable(signal.getsignal(number))]
+    before = {number: signal.signal(number, lambda arrived, _: received.append(arrived)) for number in handled}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+        for arrived in received:
+            signal.raise_signal(arrived)
