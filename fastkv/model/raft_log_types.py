@@ -27,7 +27,7 @@ class Segment:
 
     def __init__(self, first_index: int, term: int, batch: EntryBatch) -> None:
         self.first_index = first_index
-        self.last_index = first_index + batch.count - 1
+        self.last_index = first_index + len(batch) - 1
         self.term = term
         self.batch = batch
         self.nbytes = batch.nbytes

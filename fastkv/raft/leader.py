@@ -49,7 +49,7 @@ def append(raft: Raft, state: LeaderState, batch: EntryBatch) -> int:
     first = raft.log.last_index + 1
     segment = Segment(first, raft.term, batch)
     raft.store(segment)
-    state.uncommitted.appended(segment.last_index, batch.nbytes)
+    state.uncommitted.appended(segment.last_index, segment.nbytes)
     state.replicate_due = True
     return first
 

@@ -28,7 +28,7 @@ from fastkv._core.frontend.resp import RequestReader as RedisReader
 from fastkv._core.frontend.resp import RespProtocolError
 from fastkv._core.grpc.kv_requests import InvalidRequest, Method, Translator
 from fastkv._core.log.command import encode_command, encode_session
-from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv._core.log.entry import BatchBuilder, EntryBatch, encode_tag
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.system_records import load_system_state
@@ -405,7 +405,11 @@ PEER_MESSAGES = {
     "raft": Decoder(
         lambda data: peer.decode_raft("node-1", "node-2", data), [body_of(peer.encode_message(HEARTBEAT))]
     ),
-    "forward": Decoder(peer.decode_forward, [body_of(peer.encode_forward(1, batch_of(commands())))]),
+    "forward": Decoder(
+        peer.decode_forward,
+        [body_of(peer.encode_forward(1, batch_of(commands()), 0, tag)) for tag in (b"", encode_tag(7, 1, 1, 1))],
+    ),
+    "forward reply": Decoder(peer.decode_forward_reply, [body_of(peer.encode_forward_reply(1, 0, 0, [bytes(16)]))]),
     "relay": Decoder(
         lambda data: peer.decode_relay(peer.RELAY_TO, data), [body_of(peer.encode_relay(0, ["a", "b"], b"entries"))]
     ),

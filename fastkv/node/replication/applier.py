@@ -4,7 +4,6 @@ An entry that needs a record from the disk waits until the record is read, and s
 continues meanwhile. So it does after a slice of work: small entries can touch large values or many keys.
 """
 
-from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -56,7 +55,7 @@ class Applier:
         self._installer = installer
         self._slots = machine.table.slots
         self._auth_version = machine.table.auth.version
-        self.committed: deque[Segment] = deque()
+        self.committed: list[Segment] = []
         """Segments that are not yet fully applied."""
 
     def enqueue(self, segments: list[Segment]) -> None:
@@ -76,7 +75,7 @@ class Applier:
         while self.can_apply:
             segment, was_applying = committed[0], machine.is_applying
             if self._writes.apply(segment):
-                committed.popleft()
+                committed.pop(0)
                 self._time.applied(segment.term)
                 if segment.config is not None:
                     self._on_membership()

@@ -33,7 +33,7 @@ class PendingEntries(PendingBatch):
     """A native batch."""
 
     def __init__(self, entries: EntryBatch, waiters: Waiters, nbytes: int) -> None:
-        super().__init__(waiters, entries.count, nbytes)
+        super().__init__(waiters, len(waiters), nbytes)
         self.entries = entries
         self.is_tagged = False
         """Whether its latest attempt has a tag. Before protocol 12, it has none, and must not be repeated."""
@@ -84,7 +84,8 @@ class NativePath(WritePath[PendingEntries]):
         proposer: Proposer, *, guard: AuthGuard, backpressure: Backpressure, origin: int,
     ) -> None:  # fmt: skip
         super().__init__(parameters, raft, machine, ingress, guard, origin)
-        self._last_id = origin // 2     # a reply names no origin, so its ID must not match one of an earlier process
+        self._id_offset = origin // 2
+        """Added to the IDs in frames. A reply names no origin, so its ID must not match one of an earlier process."""
         self._transport = transport
         self._proposer = proposer
         self._appended = proposer.appended
@@ -149,8 +150,9 @@ class NativePath(WritePath[PendingEntries]):
             attempt.has_gap = not pending.is_tagged
         elif not pending.is_tagged:
             return True
-        tag = encode_tag(self._origin, attempt.batch_id, attempt.term, floor) if pending.is_tagged else b""
-        frame = encode_forward(attempt.batch_id, pending.remaining_entries(), pending.stamp, tag)
+        batch_id, floor = attempt.batch_id + self._id_offset, floor + self._id_offset
+        tag = encode_tag(self._origin, batch_id, attempt.term, floor) if pending.is_tagged else b""
+        frame = encode_forward(batch_id, pending.remaining_entries(), pending.stamp, tag)
         return self._transport.send(attempt.leader, frame)
 
     def _repeat(self, pending: PendingEntries) -> None:
@@ -163,7 +165,7 @@ class NativePath(WritePath[PendingEntries]):
 
     def handle_reply(self, node_id: str, batch_id: int, status: int, body: bytes) -> None:
         """Handle a FORWARD_REPLY. Raises ValueError if its results do not fit the batch."""
-        pending = self._active.get(batch_id)
+        pending = self._active.get(batch_id - self._id_offset)
         if pending is None or pending.attempt.leader != node_id:
             return
         if status == Status.OK:
@@ -220,7 +222,7 @@ class NativePath(WritePath[PendingEntries]):
         """Find the next batch in a segment that this node has forwarded and still waits for, and expect its entries."""
         while (found := segment.batch.find_tag(self._origin, index - segment.first_index)) is not None:
             index = segment.first_index + found[0] + 1
-            pending = self._active.get(found[1])
+            pending = self._active.get(found[1] - self._id_offset)
             if pending is not None:
                 mark("forwarded batch found in the log")
                 proposal = LocalProposal(self, pending, pending.entries, self._raft.node_id)
@@ -270,5 +272,7 @@ class NativePath(WritePath[PendingEntries]):
         require(self._machine.is_applying or not len(self._results), "each result is delivered at once")
         if thorough:
             self._ingress.queue.check_invariants()
+            for pending in [*self._unsent, *self._attempts()]:
+                require(pending.entries.count == pending.count, "each waiter has one entry")
             terms = {pending.attempt.term for pending in self._attempts()}
             require(terms <= {self._sent_term}, "no batch overtakes one of an earlier term")
