@@ -127,8 +127,9 @@ def _is_ready(node: Node, statuses: dict[Node, dict[str, Any]]) -> bool:
     health, status = node.health(), statuses[node]
     if not health or (node.etcd_port and not node.listens(node.etcd_port)):
         return False
+    # A result of `_public_status` has no versions.
     newest = min(own["nodes"].get(each.node_id, {}).get("protocol_version", 1) for each, own in statuses.items())
-    is_upgrading = len(statuses) == len(status["nodes"]) and status["protocol_version"] < newest
+    is_upgrading = len(statuses) == len(status["nodes"]) and status.get("protocol_version", 1) < newest
     is_upgrading = is_upgrading and not _is_splitting(node)     # a split holds the version back
     return bool(health["problems"]) or (health["checks"].get("caught_up", True) and not is_upgrading)
 

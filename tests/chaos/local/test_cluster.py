@@ -6,6 +6,7 @@ from fastkv.chaos.checks import convergence
 from fastkv.chaos.local.polling import WaitTimeoutError, eventually, until
 from fastkv.client import AsyncClient
 from tests.chaos.clusters import run_cluster
+from tests.framework.cluster import running_cluster
 
 
 async def test_a_key_that_expires_while_the_nodes_are_scanned_is_no_difference(tmp_path, monkeypatch):
@@ -30,3 +31,10 @@ async def test_a_wait_that_times_out_names_its_condition_and_the_last_error():
     with pytest.raises(WaitTimeoutError, match="waiting for an item") as raised:
         eventually([].pop, within_s=0, what="an item", ignoring=IndexError)
     assert isinstance(raised.value.__cause__, IndexError)
+
+
+def test_a_node_is_ready_even_if_only_its_health_can_be_read(tmp_path, monkeypatch):
+    with running_cluster(tmp_path, 1, in_process=True) as cluster:
+        (node,) = cluster
+        monkeypatch.setattr(node, "status", dict)       # as when it starts to listen between the two requests
+        assert cluster.wait_until_ready() is node
