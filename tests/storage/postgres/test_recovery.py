@@ -120,7 +120,7 @@ def test_an_incomplete_schema_is_not_restored(server: Server, tmp_path: Path, ch
 def test_the_newest_schema_has_to_be_restored(server: Server, tmp_path: Path) -> None:
     dump = SCHEMA_1.read_text()
     server.execute(dump + dump.replace("node_1", "node_2") + "UPDATE node_2.about SET applied_index = 1000")
-    cluster = Cluster(tmp_path, extra=storage(server) + "auth: {enabled: true}\n")
+    cluster = Cluster(tmp_path, extra=storage(server) + "auth: {enabled: false}\n")
     assert "restore every node from node_2" in restore_from("node_1", cluster, "node-1")[1]["error"]
     assert restore_from("node_2", cluster, "node-1")[0] == 0
 
