@@ -24,7 +24,7 @@ groups:
             docs/operations.md.
           runbook: "docs/failures.md#fastkvnodedown"
 
-      # A Prometheus that scrapes only a standby site sees no leader.
+      # A Prometheus that scrapes only a passive site sees no leader.
       - alert: FastkvNoLeader
         expr: >-
           sum by (job) (fastkv_server_is_leader) == 0

@@ -80,7 +80,7 @@ def add(
 def promote(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Promote the learner NODE_ID to voter. Fails until the learner has caught up with the log.
 
-    A learner in a standby site votes once that site is active.
+    A learner in a passive site votes once that site is active.
 
     \b
     Example:

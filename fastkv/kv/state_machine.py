@@ -25,12 +25,12 @@ from fastkv.kv.scanner import Scanner
 from fastkv.kv.store import HistoryStore, Store, StoreMeta
 from fastkv.model.capabilities import UNKNOWN, Capabilities, capabilities_of
 from fastkv.model.raft_log_types import Segment
-from fastkv.model.sites import Promotion, epoch_of, is_timed, untimed_first_revision
+from fastkv.model.sites import Promotion, is_timed, timeline_of, untimed_first_revision
 
 
 def _tracks_deletions(membership: bytes) -> bool:
     """Return whether a cluster has sites, so that an import of lost keys may ask what it deleted (docs/adr/0174)."""
-    return b'"site":' in membership and capabilities_of(json.loads(membership).get("version", 0)).timed_epochs
+    return b'"site":' in membership and capabilities_of(json.loads(membership).get("version", 0)).timed_promotions
 
 
 class StateMachine:
@@ -163,8 +163,8 @@ class StateMachine:
             self._set_membership(segment.config)
             if _tracks_deletions(segment.config):
                 table.track_deletions()
-            if epoch_of(segment.term) > epoch_of(self.applied_term):
-                self._begin_epoch(epoch_of(segment.term))
+            if timeline_of(segment.term) > timeline_of(self.applied_term):
+                self._begin_timeline(timeline_of(segment.term))
             elif self.revision_clock > old_clock:
                 self._skip_to(self.revision + self.revision_clock - old_clock, compacts=False)
         self.applied_index = table.applied_index = last
@@ -193,12 +193,12 @@ class StateMachine:
         reached: int = fiber.result
         return reached
 
-    def _begin_epoch(self, epoch: int) -> None:
-        if is_timed(epoch):
+    def _begin_timeline(self, timeline: int) -> None:
+        if is_timed(timeline):
             promotion = Promotion(*json.loads(self.membership)["promotions"][-1])
             self._skip_to(max(promotion.first_revision, self.revision + 1), compacts=True)
         else:
-            self._skip_to(untimed_first_revision(epoch, self.revision), compacts=True)
+            self._skip_to(untimed_first_revision(timeline, self.revision), compacts=True)
 
     def _skip_to(self, revision: int, *, compacts: bool) -> None:
         """Skip the revisions of the writes that a promotion or a restore has lost. Clients may have seen them."""

@@ -12,7 +12,7 @@ compiled code needs it too.
 
 from typing import Final
 
-from fastkv.model.sites import TIMED_EPOCHS_MIN_VERSION
+from fastkv.model.sites import TIMED_PROMOTIONS_MIN_VERSION
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 
 
@@ -34,8 +34,8 @@ class Capabilities:
         """The first membership of a restored cluster can skip revisions."""
         self.tagged_batches: Final = version >= 12
         """A forwarded batch names its origin in the log, so that it can be repeated, and outlasts an election."""
-        self.timed_epochs: Final = version >= TIMED_EPOCHS_MIN_VERSION
-        """A promotion's epoch and revisions follow from its time."""
+        self.timed_promotions: Final = version >= TIMED_PROMOTIONS_MIN_VERSION
+        """A promotion's timeline and revisions follow from its time."""
 
 
 _BY_VERSION: Final = [Capabilities(version) for version in range(PROTOCOL_VERSION + 1)]

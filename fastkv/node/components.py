@@ -9,7 +9,7 @@ from fastkv._core.redis.engine import Engine
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
 from fastkv.model.capabilities import capabilities_of
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.idle import IdleTracker
 from fastkv.node.clocks.ticks import Ticks
@@ -66,9 +66,9 @@ class Components:
         self.log = log
         self.ticks = Ticks()
         self.host = host
-        self._epoch = 0
+        self._timeline = 0
         self._was_superseded = False
-        self._applied_epoch = epoch_of(machine.applied_term)
+        self._applied_timeline = timeline_of(machine.applied_term)
         self._create_front_end(parameters)
         self._create_cluster_view(parameters, raft, machine, host)
         self._create_request_paths(parameters, raft, machine, host)
@@ -76,7 +76,7 @@ class Components:
         self._create_redis_paths(parameters, raft, machine, host)
         self._create_supervisors(parameters, raft, machine, host)
         self._follow_version()
-        self.follow_epoch()
+        self.follow_timeline()
         if raft.restoring:
             self.hash_checker.raise_alarm("the store was corrupt; waiting for a snapshot")
         self.admission.update(self.ticks.now)
@@ -158,7 +158,7 @@ class Components:
         self.snapshots = SnapshotServer(
             store, host.transport.send, parameters, machine.checkpointer.flush, lambda: machine.applied_index
         )
-        self.snapshots.epoch = self._applied_epoch
+        self.snapshots.timeline = self._applied_timeline
         self.fetch = SnapshotFetcher(store, host.transport.send, parameters, self._fetched)
         self.receiver = RaftReceiver(raft, self.log, self.members, self.installer, self.staleness, self.fetch)
         self.relay = Relay(raft, host.transport)
@@ -232,15 +232,15 @@ class Components:
     def _membership_committed(self) -> None:
         self.members.committed(Membership.decode(self.machine.membership))
         self._follow_version()
-        if epoch_of(self.machine.applied_term) != self._applied_epoch:
-            self._applied_epoch = self.snapshots.epoch = epoch_of(self.machine.applied_term)
+        if timeline_of(self.machine.applied_term) != self._applied_timeline:
+            self._applied_timeline = self.snapshots.timeline = timeline_of(self.machine.applied_term)
             self.watches.restart()
 
-    def follow_epoch(self) -> None:
-        """Stop serving while this node is superseded, and drop what it has received from an earlier epoch."""
-        epoch, is_superseded = epoch_of(self.raft.term), self.raft.is_superseded
-        if epoch != self._epoch:
-            self._epoch = self.fetch.epoch = epoch
+    def follow_timeline(self) -> None:
+        """Stop serving while this node is superseded, and drop what it has received from an earlier timeline."""
+        timeline, is_superseded = timeline_of(self.raft.term), self.raft.is_superseded
+        if timeline != self._timeline:
+            self._timeline = self.fetch.timeline = timeline
             self.fetch.cancel()
             self.hash_checker.clear()
             self.staleness.discard_marks()
@@ -294,7 +294,7 @@ class Components:
     def _installed(self) -> None:
         """Reset the components after the log, the store and Raft have moved to a snapshot."""
         self.hash_checker.reset()
-        self.follow_epoch()
+        self.follow_timeline()
         self.time.applied(self.machine.applied_term)
         self.watches.restart()
         self._membership_committed()

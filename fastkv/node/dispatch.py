@@ -69,7 +69,7 @@ def _handle_other_frame(node: Node, node_id: str, opcode: int, code: int, reques
     if opcode == Opcode.FORWARD:
         parts.proposer.receive(node_id, request_id, decode_forward(body), code, parts.ingress.refuse_writes, now)
     elif opcode == Opcode.FORWARD_REPLY:
-        if not parts.raft.is_superseded:        # otherwise the write may be lost, and `follow_epoch` says so
+        if not parts.raft.is_superseded:        # otherwise the write may be lost, and `follow_timeline` says so
             parts.writes.handle_reply(node_id, request_id, code, body)
     elif opcode == Opcode.EXECUTE:
         parts.command_leader.receive(node_id, decode_execute(request_id, code, body), now)

@@ -81,7 +81,7 @@ class ReadinessTracker:
             self._round_index = 0
 
     def discard_round(self) -> None:
-        """Stop waiting for a commit index of an earlier epoch."""
+        """Stop waiting for a commit index of an earlier timeline."""
         self._round_index = 0
 
     def _advance_round(self) -> None:

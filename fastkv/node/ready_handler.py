@@ -22,7 +22,7 @@ class ReadyHandler:
         if ready.membership is not None:
             parts.members.changed()
         if ready.membership is not None or ready.leadership is not None:
-            parts.follow_epoch()
+            parts.follow_timeline()
             parts.feeders.update()
         if parts.long_work.appended(ready.segments):        # a slow follower applies it in this same iteration
             self._peers.broadcast_status()

@@ -1,7 +1,7 @@
 """Empties the data directory of a node that cannot follow a promoted site. The node keeps its identity.
 
-That is safe, because it has acknowledged no entry of the new epoch, and keeps its term and vote. The running node only
-leaves a marker and restarts, so a crash at any step continues at the next start.
+That is safe, because it has acknowledged no entry of the new timeline, and keeps its term and vote. The running node
+only leaves a marker and restarts, so a crash at any step continues at the next start.
 """
 
 import json

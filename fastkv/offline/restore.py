@@ -37,7 +37,7 @@ from fastkv.model.capabilities import capabilities_of
 from fastkv.model.raft_log_types import Segment
 from fastkv.model.revision_jumps import restored_revision
 from fastkv.model.shard_map import ShardStage
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.clocks.cluster_time import LAG_MARGIN_MS
 from fastkv.node.cluster.members import initial_membership
 from fastkv.node.cluster.versions import check_version_supported
@@ -354,7 +354,7 @@ def _new_revision(plan: RestorePlan, meta: StoreMeta) -> int:
     if plan.bump is not None:
         return meta.revision + plan.bump
     previous = Membership.decode(meta.membership)
-    untimed_sites = 0 if capabilities_of(previous.version).timed_epochs else len(previous.sites)
+    untimed_sites = 0 if capabilities_of(previous.version).timed_promotions else len(previous.sites)
     return restored_revision(meta.revision, previous.revision_clock, meta.applied_term, untimed_sites)
 
 
@@ -481,7 +481,7 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
                 later.append(archive)
         elif not archive.is_log_of(lineage):
             problems.append(f"{run} is from another cluster that is also named {backup.cluster!r}")
-        elif epoch_of(archive.term_at(backup.index)) != epoch_of(meta.applied_term):
+        elif timeline_of(archive.term_at(backup.index)) != timeline_of(meta.applied_term):
             problems.append(f"{run} and the backup are from different sides of a site's promotion")
         else:
             found.append(archive)
@@ -506,11 +506,11 @@ def _choose_archive(directory: Path, backup: Backup, meta: StoreMeta, target: Re
 
 
 def _is_promoted_by(promoted: ArchivedLog, lost: ArchivedLog, target: RestoreTarget, is_open_ended: bool) -> bool:
-    """Return whether a run of a later epoch may have begun that epoch by the target."""
+    """Return whether a run of a later timeline may have begun that timeline by the target."""
     if target.time is None:
         return is_open_ended
     index = min(promoted.index_at(target.time), promoted.last)
-    return is_open_ended if index < promoted.first - 1 else epoch_of(promoted.term_at(index)) > lost.end[0]
+    return is_open_ended if index < promoted.first - 1 else timeline_of(promoted.term_at(index)) > lost.end[0]
 
 
 def _check_no_later_entries(

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from fastkv.model.sites import epoch_of, first_term
+from fastkv.model.sites import first_term, timeline_of
 from fastkv.raft import leader, quorum
 from fastkv.raft.messages import (
     APPEND,
@@ -56,7 +56,7 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False, promotion
 
 
 def _next_term(raft: Raft) -> int:
-    return raft.term + 1 if raft.promotion is None else first_term(raft.promotion.promotions[-1].epoch)
+    return raft.term + 1 if raft.promotion is None else first_term(raft.promotion.promotions[-1].timeline)
 
 
 def _overrides_leader(raft: Raft) -> bool:
@@ -92,7 +92,7 @@ def handle_older_term(raft: Raft, message: Message) -> None:
 
 def _sticks_to_leader(raft: Raft, request: Message) -> bool:
     """Return whether to deny a vote because this node is the leader, or a leader's lease may depend on it."""
-    may_disrupt = request.kind == VOTE or epoch_of(request.term) > epoch_of(raft.term)
+    may_disrupt = request.kind == VOTE or timeline_of(request.term) > timeline_of(raft.term)
     if not raft.parameters.check_quorum or (may_disrupt and request.context == TRANSFERRED):
         return False
     may_have_granted = raft.since_leader < raft.parameters.election_ticks or raft.ticks < raft.abstains_until

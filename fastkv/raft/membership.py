@@ -18,7 +18,7 @@ from typing import Any
 
 from fastkv.model.founding import Founding
 from fastkv.model.revision_jumps import revision_clock_of
-from fastkv.model.sites import DEFAULT_SITE, MAX_SITES, TIMED_EPOCHS_MIN_VERSION, Promotion, is_timed
+from fastkv.model.sites import DEFAULT_SITE, MAX_SITES, TIMED_PROMOTIONS_MIN_VERSION, Promotion, is_timed
 
 MAX_REMOVED_DISKS = 64
 """The number of removed members' disk IDs to keep, so that a returning member learns why it is rejected."""
@@ -246,18 +246,18 @@ class Membership:
         return replace(self, members=members, voters=voters, outgoing=())
 
     def promoted(self, promotion: Promotion) -> Membership:
-        """Return the configuration that starts an epoch. It needs no majority of the current voters."""
+        """Return the configuration that starts a timeline. It needs no majority of the current voters."""
         promotions = (*self.promotions, promotion)[-MAX_PROMOTIONS:]
         promoted = replace(self.with_active_site(promotion.site), promotions=promotions)
-        if not is_timed(promotion.epoch):
+        if not is_timed(promotion.timeline):
             return promoted
-        # A site may have missed the new version, and then met a timed epoch, which proves that it was raised.
-        version = max(self.version, TIMED_EPOCHS_MIN_VERSION)
-        return replace(promoted, version=version, revision_clock=self.revision_clock_in(promotion.epoch))
+        # A site may have missed the new version, and then met a timed timeline, which proves that it was raised.
+        version = max(self.version, TIMED_PROMOTIONS_MIN_VERSION)
+        return replace(promoted, version=version, revision_clock=self.revision_clock_in(promotion.timeline))
 
-    def revision_clock_in(self, epoch: int) -> int:
-        """Return the revision clock after a promotion that starts this timed epoch."""
-        return max(self.revision_clock, revision_clock_of(epoch))
+    def revision_clock_in(self, timeline: int) -> int:
+        """Return the revision clock after a promotion that starts this timed timeline."""
+        return max(self.revision_clock, revision_clock_of(timeline))
 
     def without(self, removed: Iterable[Member]) -> Membership:
         """Return a copy without these members."""

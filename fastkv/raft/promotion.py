@@ -1,12 +1,13 @@
 """The forced promotion of a site: an election among its members, without the voters (docs/architecture/sites.md).
 
 It breaks Raft's guarantee on purpose: committed entries that the winner lacks are lost. So the election is for the
-first term of a new epoch, whose first entry makes the winner's site the voters. Within an epoch, Raft's rules hold.
+first term of a new timeline, whose first entry makes the winner's site the voters. Within a timeline, Raft's rules
+hold.
 
-A member is *superseded* from the moment it adopts a term of a later epoch until its log has an entry of that epoch. The
-term is durable, so this survives a restart. Such a member does not campaign, and the caller must not serve its state.
-It follows the leader only if it can do so without dropping entries. Otherwise it has *diverged*: it acknowledges
-nothing, and waits for an operator to save its changes and to empty it.
+A member is *superseded* from the moment it adopts a term of a later timeline until its log has an entry of that
+timeline. The term is durable, so this survives a restart. Such a member does not campaign, and the caller must not
+serve its state. It follows the leader only if it can do so without dropping entries. Otherwise it has *diverged*: it
+acknowledges nothing, and waits for an operator to save its changes and to empty it.
 """
 
 from typing import TYPE_CHECKING

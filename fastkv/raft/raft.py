@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from fastkv._core.marks import mark
 from fastkv.model.raft_log_types import HardState, Segment
-from fastkv.model.sites import Promotion, epoch_of
+from fastkv.model.sites import Promotion, timeline_of
 from fastkv.raft import busy, conf_change, election, follower, handlers, leader, leader_transfer, promotion, snapshots
 from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.log import RaftLog
@@ -103,7 +103,7 @@ class Raft:
         self.first_membership: Membership | None = None
         """The first entry that this member would append as a new cluster's leader. It has the initial voters."""
         self.promotion: Membership | None = None
-        """The first entry of the epoch for which this member is campaigning; see `promotion`."""
+        """The first entry of the timeline for which this member is campaigning; see `promotion`."""
         self.has_diverged = False
         """Whether this superseded member has found that it cannot follow the leader without dropping entries."""
         self.is_contended = False
@@ -118,7 +118,7 @@ class Raft:
         self.verified_index = 0
         """The last index known to match the current leader's log. It bounds a follower's commit index."""
         self.leader_commit = 0
-        """The highest commit index that a leader of this epoch has sent. It may be beyond this member's log."""
+        """The highest commit index that a leader of this timeline has sent. It may be beyond this member's log."""
         self.match_index = 0
         """The last entry for which the current leader counts this follower, according to its heartbeats."""
         self.acknowledged_term = hard_state.term
@@ -208,22 +208,22 @@ class Raft:
         return self.role == LEADER or (bool(self.leader) and self.since_leader < self.parameters.election_ticks)
 
     def promote_site(self, planned: Promotion) -> None:
-        """Campaign for a new epoch, in which this member's site votes. Raises ChangeRefused."""
+        """Campaign for a new timeline, in which this member's site votes. Raises ChangeRefused."""
         promotion.campaign(self, planned)
 
     @property
     def is_superseded(self) -> bool:
-        """Whether this member knows of a later epoch than its log's, so that its committed entries may be lost."""
-        return epoch_of(self.term) > epoch_of(self.log.last_term)
+        """Whether this member knows of a later timeline than its log's, so that its committed entries may be lost."""
+        return timeline_of(self.term) > timeline_of(self.log.last_term)
 
     @property
     def is_out_of_terms(self) -> bool:
-        """Whether the next term belongs to another epoch, which only a promotion may start."""
-        return epoch_of(self.term + 1) != epoch_of(self.term)
+        """Whether the next term belongs to another timeline, which only a promotion may start."""
+        return timeline_of(self.term + 1) != timeline_of(self.term)
 
     def note_term(self, term: int) -> None:
-        """Adopt a term that a peer has reported outside of Raft's messages, if it is of a later epoch."""
-        if epoch_of(term) > epoch_of(self.term):
+        """Adopt a term that a peer has reported outside of Raft's messages, if it is of a later timeline."""
+        if timeline_of(term) > timeline_of(self.term):
             self.become_follower(term, NO_NODE)
 
     def step(self, message: Message) -> None:
@@ -500,7 +500,7 @@ class Raft:
 
     def enter_term(self, term: int) -> None:
         """Advance to a later term, without a vote."""
-        if epoch_of(term) != epoch_of(self.term):       # the new epoch's log may be shorter, and have other entries
+        if timeline_of(term) != timeline_of(self.term):       # its log may be shorter, and have other entries
             self.leader_commit, self.has_diverged = 0, False
         self.term, self.vote = term, NO_NODE
 

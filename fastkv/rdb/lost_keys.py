@@ -19,8 +19,8 @@ class Divergence(NamedTuple):
     cluster: str
     founding: str
     """The cluster's identity, as in STATUS; empty if it has none."""
-    epoch: int
-    """The promoted site's epoch at the rejoin."""
+    timeline: int
+    """The promoted site's timeline at the rejoin."""
     shared_revision: int
     """Both have the same changes up to this revision."""
     known_revision: int

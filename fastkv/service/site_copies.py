@@ -8,7 +8,7 @@ import asyncio
 import time
 
 from fastkv._core.codes import Status
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node import NodeState
 from fastkv.node.cluster.sites import Sites
 from fastkv.service.peer_requests import PeerRequests
@@ -37,9 +37,9 @@ class SiteCopies:
     async def lacking(self, timeout_s: float) -> list[str]:
         """Wait until each site has all that this node has applied, and return the names of those that do not."""
         status, sites = self._node.status(), self.sites
-        if status.is_superseded:        # its entries are not those of its term's epoch
+        if status.is_superseded:        # its entries are not those of its term's timeline
             return sites
-        entry = HasEntry(status.applied_index, epoch_of(status.term))
+        entry = HasEntry(status.applied_index, timeline_of(status.term))
         results = await asyncio.gather(*(self._wait_for_site(site, entry, timeout_s) for site in sites))
         return [site for site, has_entry in zip(sites, results, strict=True) if not has_entry]
 
@@ -73,10 +73,10 @@ class SiteCopies:
         return False
 
     def _has(self, entry: HasEntry) -> bool:
-        """Return whether a committed entry is durable here. Within an epoch, its index identifies it."""
+        """Return whether a committed entry is durable here. Within a timeline, its index identifies it."""
         status = self._node.status()
-        is_same_epoch = epoch_of(status.term) == entry.epoch and not status.is_superseded
-        return is_same_epoch and min(status.commit_index, status.durable_index) >= entry.entry_index
+        is_same_timeline = timeline_of(status.term) == entry.timeline and not status.is_superseded
+        return is_same_timeline and min(status.commit_index, status.durable_index) >= entry.entry_index
 
     async def _answer(self, peer: str, entry: HasEntry) -> PeerReply:
         return PeerReply(Status.OK if self._has(entry) else Status.KEY_NOT_FOUND)

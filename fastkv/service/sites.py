@@ -5,7 +5,7 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node import NodeState
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.node.cluster.sites import Sites
@@ -44,11 +44,11 @@ class SiteService:
             return None
         own, theirs = set(status.membership.promotions), set(leader.site.promotions)
         # Until its own next promotion, this node has the log from which the promoted site continues.
-        first = min(theirs - own, key=lambda each: each.epoch)
+        first = min(theirs - own, key=lambda each: each.timeline)
         known = min(status.revision, first.start, *(each.revision for each in own - theirs))
         founding = self._peers.introduce("").founding
         return Divergence(
-            cluster, f"{founding:016x}" if founding else "", epoch_of(status.term), shared, known, first.start,
+            cluster, f"{founding:016x}" if founding else "", timeline_of(status.term), shared, known, first.start,
             has_gap=known < first.revision,
         )  # fmt: skip
 
@@ -69,7 +69,7 @@ class SiteService:
         self._wake()
 
     def _promote(self, request: dict[str, Any]) -> None:
-        """Campaign for a new epoch. The log's end shows that the caller has seen what is kept, and so what is lost."""
+        """Campaign for a new timeline. The log's end shows that the caller has seen what is kept and what is lost."""
         own, site = self.describe_node(), str(request.get("site"))
         if "term" in request:
             self._sites.renew(site, request["term"])
@@ -86,7 +86,7 @@ class SiteService:
         own = self.describe_node()
         if own["lost_after_revision"] is None:
             raise ChangeRefused("this node has not diverged from a promoted site, so it keeps its data")
-        if own["conflict"] and own["promoted_at_ms"] is not None:       # older epochs cannot record a choice
+        if own["conflict"] and own["promoted_at_ms"] is not None:       # older timelines cannot record a choice
             raise ChangeRefused(own["conflict"])
         if last_index != own["last_index"]:
             raise ChangeRefused(f'"last_index" must be that of the log to discard, {own["last_index"]}')

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from fastkv.errors import BadArchive, DamagedLog, StorageError
 from fastkv.model.raft_log_types import Segment
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.storage.archive import METADATA_FILE, RUN_NAME
 from fastkv.storage.archive_times import ArchiveTimes
 from fastkv.storage.lineage import Lineage
@@ -114,8 +114,8 @@ class ArchivedLog:
 
     @property
     def end(self) -> tuple[int, int]:
-        """The epoch and the index of the last entry. A promotion reuses the indexes of the entries that it loses."""
-        return epoch_of(self.term_at(self.last)), self.last
+        """The timeline and the index of the last entry. A promotion reuses the indexes of the entries that it loses."""
+        return timeline_of(self.term_at(self.last)), self.last
 
     def is_log_of(self, lineage: Lineage) -> bool:
         """Return whether a member of that cluster wrote the run, or a node that joined it later."""

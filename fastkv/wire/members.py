@@ -100,4 +100,4 @@ class SiteNode(TypedDict):
     conflict: str
     """Not empty if it knows of two promotions whose order is unknown. It says what to do."""
     doubt: str
-    """If its site is active, why `fastkv site promote` must start a new epoch all the same; otherwise empty."""
+    """If its site is active, why `fastkv site promote` must start a new timeline all the same; otherwise empty."""

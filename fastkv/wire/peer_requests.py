@@ -111,7 +111,7 @@ class HasEntry(NamedTuple):
     """Reply with OK if this committed entry is durable on the receiver, or else with KEY_NOT_FOUND."""
 
     entry_index: int
-    epoch: int
+    timeline: int
 
 
 class MergeUsers(NamedTuple):

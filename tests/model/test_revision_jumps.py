@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from fastkv.model.revision_jumps import promoted_revision, read_revision_clock, restored_revision, revision_clock_of
-from fastkv.model.sites import MAX_SITES, next_epoch, untimed_first_revision
+from fastkv.model.sites import MAX_SITES, next_timeline, untimed_first_revision
 
 DAY_S = 86_400
 
@@ -34,10 +34,10 @@ def test_a_later_restore_of_an_older_backup_continues_higher() -> None:
 
 
 def test_a_restore_passes_a_later_untimed_promotion_and_is_passed_by_its_own() -> None:
-    promotions = [untimed_first_revision(next_epoch(3, site), 1000) for site in range(3)]
+    promotions = [untimed_first_revision(next_timeline(3, site), 1000) for site in range(3)]
     revision = continue_at(1000, 0, 0, sites=3)
     assert revision >= max(promotions) + 10**12
-    assert untimed_first_revision(next_epoch(3, 0), revision) > revision + 10**12
+    assert untimed_first_revision(next_timeline(3, 0), revision) > revision + 10**12
 
 
 @pytest.mark.parametrize("kinds", ["p", "pr", "ppr", "pppr", "prr"])
@@ -62,7 +62,7 @@ def test_a_restore_passes_the_next_three_promotions(earlier: int) -> None:
 def test_the_later_of_two_promotions_of_one_state_continues_higher() -> None:
     now_ms, starts = 1_800_000_000_000, []
     for second, site in [(0, site) for site in range(MAX_SITES)] + [(1, 0)]:
-        clock = revision_clock_of(next_epoch(3, site, now_ms + 1000 * second))
+        clock = revision_clock_of(next_timeline(3, site, now_ms + 1000 * second))
         starts.append(promoted_revision(10**9 - 1000 * len(starts), 0, clock))
     assert starts == sorted(set(starts))
-    assert revision_clock_of(next_epoch(3, 0, now_ms)) == read_revision_clock(now_ms)
+    assert revision_clock_of(next_timeline(3, 0, now_ms)) == read_revision_clock(now_ms)

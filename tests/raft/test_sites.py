@@ -1,8 +1,8 @@
-"""Sites: what their learners are sent, the switch by joint consensus, and the election that starts an epoch."""
+"""Sites: what their learners are sent, the switch by joint consensus, and the election that starts a timeline."""
 
 import pytest
 
-from fastkv.model.sites import MAX_SITES, TERMS_PER_EPOCH, Promotion, next_epoch
+from fastkv.model.sites import MAX_SITES, TERMS_PER_TIMELINE, Promotion, next_timeline
 from fastkv.raft import (
     LEADER,
     LEARNER,
@@ -55,7 +55,7 @@ def forget_leader(cluster):
 
 def campaign(raft, wall_ms=None):
     site = raft.membership.site_of(raft.node_id)
-    raft.promote_site(Promotion(site, next_epoch(raft.term, raft.membership.sites.index(site), wall_ms), 0))
+    raft.promote_site(Promotion(site, next_timeline(raft.term, raft.membership.sites.index(site), wall_ms), 0))
 
 
 def promote(cluster, name, without=EAST, wall_ms=None):
@@ -189,7 +189,7 @@ def test_only_the_most_advanced_log_of_a_majority_is_promoted(cluster):
     forget_leader(cluster)
     assert promote(cluster, "x").role == LEARNER
     leader = promote(cluster, "y")
-    assert (leader.role, leader.membership.voters, leader.term % TERMS_PER_EPOCH) == (LEADER, tuple(WEST), 0)
+    assert (leader.role, leader.membership.voters, leader.term % TERMS_PER_TIMELINE) == (LEADER, tuple(WEST), 0)
     heartbeat(cluster, "y", without=EAST)
     assert [cluster.applied[name] for name in WEST] == [3, 3, 3]
 
@@ -216,11 +216,11 @@ def test_an_old_node_follows_only_if_it_loses_nothing(cluster):
     assert (raft.has_diverged, raft.next_ready.snapshot_wanted) == (True, 0)
 
 
-def test_a_status_with_a_later_epoch_deposes_a_leader(cluster):
+def test_a_status_with_a_later_timeline_deposes_a_leader(cluster):
     leader = cluster.rafts["a"]
     leader.note_term(5)
     assert leader.role == LEADER
-    leader.note_term(9 * TERMS_PER_EPOCH)
+    leader.note_term(9 * TERMS_PER_TIMELINE)
     assert (leader.role != LEADER, leader.is_superseded) == (True, True)
 
 
@@ -233,7 +233,7 @@ def test_the_leader_of_the_active_site_outranks_a_promotion_that_it_has_missed(c
     assert Membership.decode(leader.membership.encode()) == leader.membership
 
 
-def test_a_leader_starts_no_epoch_during_a_membership_change(cluster):
+def test_a_leader_starts_no_timeline_during_a_membership_change(cluster):
     cluster.rafts["a"].change(SwitchSite("west"))
     with pytest.raises(ChangeRefused, match="in progress"):
         campaign(cluster.rafts["a"])
@@ -251,7 +251,7 @@ def test_a_superseded_site_can_be_promoted_while_it_hears_the_other(cluster):
     assert (leader.role, leader.has_diverged, rival.is_superseded) == (LEADER, False, True)
 
 
-def test_a_new_epoch_forgets_the_commit_index_of_the_lost_leader(cluster):
+def test_a_new_timeline_forgets_the_commit_index_of_the_lost_leader(cluster):
     for name in WEST:
         cluster.rafts[name].step(Message(HEARTBEAT, "a", name, 1, commit=1000))
     forget_leader(cluster)
@@ -259,9 +259,9 @@ def test_a_new_epoch_forgets_the_commit_index_of_the_lost_leader(cluster):
     assert all(cluster.rafts[name].leader_commit <= 2 for name in WEST)
 
 
-def test_only_a_promotion_continues_after_the_last_term_of_an_epoch(cluster):
+def test_only_a_promotion_continues_after_the_last_term_of_a_timeline(cluster):
     for name in EAST:
-        cluster.rafts[name].become_follower(TERMS_PER_EPOCH - 1, "")
+        cluster.rafts[name].become_follower(TERMS_PER_TIMELINE - 1, "")
         cluster.rafts[name].since_leader = 1000
     cluster.rafts["a"].campaign()
     assert not cluster.rafts["a"].next_ready.send_now

@@ -116,7 +116,7 @@ class State:
         self.private: dict[bytes, Record] = {}
         """Pages and garbage markers, by their internal keys."""
         self.revision = self.compact_revision = 0
-        self.applied_index = self.epoch = self.epoch_revision = self.version = 0
+        self.applied_index = self.timeline = self.timeline_revision = self.version = 0
         self.sessions = Sessions()
         self.leases: dict[int, Lease] = {}
         self.time_ms = 0
@@ -169,7 +169,7 @@ class State:
             self.deletions.enabled = True
             self.deletions.commit([], self.revision)
         if kind == Kind.ENTRY_CONFIG and b'"promotions"' in body:
-            self.enter_epoch(*json.loads(body)["promotions"][-1][1:])
+            self.enter_timeline(*json.loads(body)["promotions"][-1][1:])
         if kind == Kind.ENTRY_EFFECTS:
             return Result(self.apply_effects(decode_effects(body)), 0, self.revision).encode()
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
@@ -186,12 +186,12 @@ class State:
         self.is_strict = bool(body[2] & STRICT)
         return self.apply_once(command, user).encode()
 
-    def enter_epoch(self, epoch: int, _revision: int, _overrides: int = 0, first_revision: int = 0) -> None:
-        if epoch > self.epoch:
-            self.epoch = epoch
-            untimed = max(self.revision // BLOCK + 2, 2 * epoch) * BLOCK
+    def enter_timeline(self, timeline: int, _revision: int, _overrides: int = 0, first_revision: int = 0) -> None:
+        if timeline > self.timeline:
+            self.timeline = timeline
+            untimed = max(self.revision // BLOCK + 2, 2 * timeline) * BLOCK
             self.revision = self.compact_revision = max(first_revision or untimed, self.revision + 1)
-            self.epoch_revision = self.revision
+            self.timeline_revision = self.revision
 
     def apply_once(self, command: Command, user: User | None) -> Result:
         """Apply a command unless it is a duplicate."""

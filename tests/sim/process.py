@@ -13,7 +13,7 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import decode_command
 from fastkv.config.settings import Limits
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
@@ -319,7 +319,7 @@ class Process:
         if not self._iteration_pending:
             self._sleep.check()
         self._note_wall_clock_init()
-        is_later = self._missed_term <= raft.term and epoch_of(raft.term) == epoch_of(self._missed_term)
+        is_later = self._missed_term <= raft.term and timeline_of(raft.term) == timeline_of(self._missed_term)
         # A relay can pass on a message that is older than this process.
         is_direct = raft.leader not in self.node.parts.sites.remote_peers
         has_missed = raft.applied_index < self._missed_index and is_later and is_direct
@@ -331,7 +331,7 @@ class Process:
     def _check_leases(self) -> None:
         """Check that no earlier leader would serve a lease read, which would miss what this one has committed."""
         for other in self.world.machines.values():
-            is_earlier = 0 < other.term < self.raft.term and epoch_of(other.term) == epoch_of(self.raft.term)
+            is_earlier = 0 < other.term < self.raft.term and timeline_of(other.term) == timeline_of(self.raft.term)
             if is_earlier and other.process.raft.has_leader_lease(other.now_ns()):
                 raise Violation(f"{other.node_id} still has a lease, and {self.node_id} commits in a later term")
 

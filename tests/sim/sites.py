@@ -1,10 +1,10 @@
 """Two sites in the simulator. A switch needs only a plan, because every check of a `World` still applies.
 
-A promotion loses writes on purpose, so a `Disaster` keeps one history for each epoch, and checks besides that:
+A promotion loses writes on purpose, so a `Disaster` keeps one history for each timeline, and checks besides that:
 
-* a new epoch starts from a prefix of the old log, which is at least as long as those of a majority of its site;
-* each response agrees with the history of the latest epoch that its node knew of;
-* no revision and no lease ID is used twice, and no watch continues from one epoch into another;
+* a new timeline starts from a prefix of the old log, which is at least as long as those of a majority of its site;
+* each response agrees with the history of the latest timeline that its node knew of;
+* no revision and no lease ID is used twice, and no watch continues from one timeline into another;
 * a node that must be emptied offers each key for saving that the last history lacks.
 
 In a `Contest`, sites are promoted without knowing of each other. The last one must win, unless a conflict is reported.
@@ -24,7 +24,7 @@ from typing import Any
 
 from fastkv._core.codes import Consistency, Kind, LeaseOp, Opcode, Status
 from fastkv.model.raft_log_types import Segment
-from fastkv.model.sites import Promotion, epoch_of
+from fastkv.model.sites import Promotion, timeline_of
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaftLog
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import encode_get
@@ -53,8 +53,8 @@ def with_sites(seed: int, features: Feature | None = None) -> Plan:
     )  # fmt: skip
 
 
-class Epochs:
-    """An oracle for each epoch. A node is checked against that of its log. Other attributes are the latest oracle's."""
+class Timelines:
+    """An oracle for each timeline. A node is checked against that of its log. Other attributes are the latest's."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -66,19 +66,19 @@ class Epochs:
     def _of_node(self, node: str) -> Oracle | None:
         """Return None for a superseded node: its state must not be served, and may have uncommitted entries."""
         process = self._world.machines[node].process
-        raft, epoch = process.raft, epoch_of(process.flushed_term)
+        raft, timeline = process.raft, timeline_of(process.flushed_term)
         if not raft.is_superseded or raft.verified_index:
-            return self.oracles[epoch_of(raft.term)]
-        is_news = epoch == epoch_of(raft.log.last_term) and not raft.has_diverged       # it finishes its iteration
-        return self.oracles[epoch] if is_news else None
+            return self.oracles[timeline_of(raft.term)]
+        is_news = timeline == timeline_of(raft.log.last_term) and not raft.has_diverged    # it finishes its iteration
+        return self.oracles[timeline] if is_news else None
 
     def on_leader(self, node: str, term: int, log: RaftLog) -> bool:
-        if epoch_of(term) not in self.oracles:
-            self._begin_epoch(self._world.machines[node].process.raft)
-        return self.oracles[epoch_of(term)].on_leader(node, term, log)
+        if timeline_of(term) not in self.oracles:
+            self._begin_timeline(self._world.machines[node].process.raft)
+        return self.oracles[timeline_of(term)].on_leader(node, term, log)
 
     def on_commit(self, index: int, term: int) -> None:
-        self.oracles[epoch_of(term)].on_commit(index, term)
+        self.oracles[timeline_of(term)].on_commit(index, term)
 
     def on_apply(self, node: str, segment: Segment, first: int, last: int) -> None:
         if (oracle := self._of_node(node)) is not None:
@@ -88,18 +88,18 @@ class Epochs:
         if (oracle := self._of_node(node)) is not None:
             oracle.check_state_hash(node, applied_index, state)
 
-    def _begin_epoch(self, raft: Raft) -> None:
+    def _begin_timeline(self, raft: Raft) -> None:
         last_index = raft.log.last_index - 1
         last_term, applied = raft.log.term(last_index), raft.applied_index
-        old = self.oracles[epoch_of(last_term)]
+        old = self.oracles[timeline_of(last_term)]
         self._check_most_advanced(raft, (last_term, last_index))
         shared = min(last_index, len(old.applied))
         while applied < shared and raft.log.term(applied + 1) == old.applied[applied][0]:
             applied += 1
-        was_voter = epoch_of(last_term) or any("site_switch" in line for line in self._world.journal)
+        was_voter = timeline_of(last_term) or any("site_switch" in line for line in self._world.journal)
         if applied < shared and not was_voter:      # a former voter may have entries that were never committed
             raise Violation(f"prefix: {raft.node_id} is promoted with another entry {applied + 1} than the old log's")
-        new = self.oracles[epoch_of(raft.term)] = copy.copy(old)
+        new = self.oracles[timeline_of(raft.term)] = copy.copy(old)
         new.applied, new.applied_at, new.states = old.applied[:applied], old.applied_at[:applied], {}
         _add_own_entries(new, raft)
         new.committed, new._committed_in = raft.commit_index, {last_term: raft.commit_index}
@@ -124,17 +124,17 @@ def _add_own_entries(oracle: Oracle, raft: Raft) -> None:
 
 
 class Endpoint:
-    """A machine as the workers see it. It records the latest epoch that the node knew of at each response."""
+    """A machine as the workers see it. It records the latest timeline that the node knew of at each response."""
 
-    def __init__(self, machine: Machine, epochs: dict[tuple[str, int], int]) -> None:
-        self.node_id, self._machine, self._epochs = machine.node_id, machine, epochs
+    def __init__(self, machine: Machine, timelines: dict[tuple[str, int], int]) -> None:
+        self.node_id, self._machine, self._timelines = machine.node_id, machine, timelines
 
     def submit(self, opcode: int, body: bytes, deliver: Deliver, db: int = 0) -> bool:
         def respond(*response: Any) -> None:
             process, term = self._machine.process, self._machine.term
             if process is not None and process.raft.is_superseded:
                 term = process.flushed_term     # the response may have been queued before the news arrived
-            self._epochs[self.node_id, self._machine.world.events.now] = epoch_of(term)
+            self._timelines[self.node_id, self._machine.world.events.now] = timeline_of(term)
             deliver(*response)
 
         return self._machine.submit(opcode, body, respond, db)
@@ -150,16 +150,16 @@ class Disaster(World):
         changes = ("transfer", 3), ("clean stop", 3), ("switch site", seed % 3 * 2)
         plan = replace(plan, changes=changes, extended_keys=False, clients=0, workers=12, watchers=5, think_us=20 * MS)
         super().__init__(seed, nodes=NODES, plan=replace(plan, **overrides))
-        self.oracle = Epochs(self)
+        self.oracle = Timelines(self)
         self.rejoined = 0
         self._rng = random.Random(f"disaster {seed}")
         self._survivor = "b"
-        self._epochs: dict[tuple[str, int], int] = {}
+        self._timelines: dict[tuple[str, int], int] = {}
         self._unsaved: set[tuple[bytes, int, bytes]] = set()
         """The keys, with their revisions and values, that nodes had when they were emptied, but did not offer."""
 
     def _run(self, operations: int, faults: bool) -> None:
-        endpoints = [Endpoint(machine, self._epochs) for machine in self.endpoints]
+        endpoints = [Endpoint(machine, self._timelines) for machine in self.endpoints]
         for machine in self.endpoints:
             machine.start()
         self.workers = [Worker(n, self.events, self.plan, endpoints) for n in range(self.plan.workers)]
@@ -189,7 +189,7 @@ class Disaster(World):
 
     def _is_ready(self) -> bool:
         logs = [machine.disk.durable for machine in self.endpoints]
-        return all(log.last_index > 30 and epoch_of(log.last_term) == max(self.oracle.oracles) for log in logs)
+        return all(log.last_index > 30 and timeline_of(log.last_term) == max(self.oracle.oracles) for log in logs)
 
     def _strike(self) -> None:
         self._wait(self._rng.randint(1, 10))
@@ -203,8 +203,8 @@ class Disaster(World):
             machine.retired = True
             if machine.process is not None:
                 machine.crash()
-        epochs = len(self.oracle.oracles)
-        self._wait(100, lambda: len(self.oracle.oracles) > epochs)
+        timelines = len(self.oracle.oracles)
+        self._wait(100, lambda: len(self.oracle.oracles) > timelines)
         self._wait(self._rng.randint(0, 15))
         self.note(f"site {lost[0].site} returns")
         self.network.has_link_between_sites = True
@@ -233,18 +233,18 @@ class Disaster(World):
         except ChangeRefused as refused:
             self.note_once(f"{machine.node_id} is not promoted: {refused}")
         else:
-            self.note(f"{machine.node_id} campaigns for a new epoch")
+            self.note(f"{machine.node_id} campaigns for a new timeline")
             machine.process.node.ingress.request_wake()
 
     def _probe(self, process: Any) -> None:
-        """Check that a node serves no stale read once it has stored a term whose epoch its log lacks."""
+        """Check that a node serves no stale read once it has stored a term whose timeline its log lacks."""
         held = process.machine.disk.durable
 
         def respond(status: int, *_: Any) -> None:
-            if status in (Status.OK, Status.KEY_NOT_FOUND) and epoch_of(process.raft.log.last_term) < known:
+            if status in (Status.OK, Status.KEY_NOT_FOUND) and timeline_of(process.raft.log.last_term) < known:
                 raise Violation(f"first contact: {process.node_id} knows of a promotion, and serves its old state")
 
-        if (known := epoch_of(held.hard_state.term)) > epoch_of(held.last_term):
+        if (known := timeline_of(held.hard_state.term)) > timeline_of(held.last_term):
             process.ask(Opcode.GET, encode_get(COUNTER, Consistency.STALE_READ), respond)
 
     def _rejoin(self, machine: Machine) -> None:
@@ -272,15 +272,15 @@ class Disaster(World):
 
     def _check(self) -> None:
         done = [request for worker in self.workers for request in worker.done]
-        by_epoch: dict[int, list[Request]] = {epoch: [] for epoch in self.oracle.oracles}
+        by_timeline: dict[int, list[Request]] = {timeline: [] for timeline in self.oracle.oracles}
         for request in done:
-            by_epoch.setdefault(self._epochs[request.node, request.returned], []).append(request)
-        if unknown := by_epoch.keys() - self.oracle.oracles.keys():
-            raise Violation(f"first contact: {by_epoch[min(unknown)][0]} was served by a superseded node")
+            by_timeline.setdefault(self._timelines[request.node, request.returned], []).append(request)
+        if unknown := by_timeline.keys() - self.oracle.oracles.keys():
+            raise Violation(f"first contact: {by_timeline[min(unknown)][0]} was served by a superseded node")
         models = {}
-        for epoch, oracle in self.oracle.oracles.items():
-            workers = [SimpleNamespace(done=by_epoch[epoch])]
-            models[epoch] = check_replay(SimpleNamespace(oracle=oracle, workers=workers, watchers=[]))
+        for timeline, oracle in self.oracle.oracles.items():
+            workers = [SimpleNamespace(done=by_timeline[timeline])]
+            models[timeline] = check_replay(SimpleNamespace(oracle=oracle, workers=workers, watchers=[]))
         last = models[max(models)]
         check_states(self, last)
         _check_revisions(models)
@@ -291,7 +291,7 @@ class Disaster(World):
             raise Violation(f"lost keys: {self._unsaved - kept} were neither saved nor kept")
 
     def _check_watchers(self, models: dict[int, State]) -> None:
-        by_start = {model.epoch_revision: model for _, model in sorted(models.items(), reverse=True)}
+        by_start = {model.timeline_revision: model for _, model in sorted(models.items(), reverse=True)}
         starts = sorted(by_start)
         for watcher in self.watchers:
             for span in watcher.spans:
@@ -341,15 +341,15 @@ class Contest(Disaster):
                 self.events.run(self.events.now + max(0, ahead_us) + pause_us)
             for machine in self.endpoints:
                 machine.wall_ahead_ms = ahead_ms * (machine.site == order[0])
-            self._begin_epoch_in(site)
+            self._begin_timeline_in(site)
         self.note("the sites meet")
         self.network.has_link_between_sites = True
-        self._require(lambda: len({epoch_of(machine.term) for machine in self.endpoints}) == 1, "the sites meet")
+        self._require(lambda: len({timeline_of(machine.term) for machine in self.endpoints}) == 1, "the sites meet")
         if self.oracle.membership.active_site != order[-1]:
             if pause_us:
                 raise Violation(f"order: sites were promoted as {order}, and {self.oracle.membership.active_site} wins")
             self._require(self._reports_conflict, "a conflict is reported")
-            self._begin_epoch_in(order[-1])
+            self._begin_timeline_in(order[-1])
         elif pause_us:
             self._wait(5)
             self._require(lambda: not self._reports_conflict(), "no conflict is reported")
@@ -362,15 +362,15 @@ class Contest(Disaster):
         if not self._wait(500, condition):
             raise Violation(f"timed out waiting until {what}")
 
-    def _begin_epoch_in(self, site: str) -> None:
-        """Repeat the promotion until a majority of the site has the first entry of a new epoch."""
+    def _begin_timeline_in(self, site: str) -> None:
+        """Repeat the promotion until a majority of the site has the first entry of a new timeline."""
         known = set(self.oracle.oracles)
         machines = [machine for machine in self.endpoints if machine.site == site]
 
         def has_begun() -> bool:
-            if sum(epoch_of(machine.disk.durable.last_term) not in known for machine in machines) > len(machines) // 2:
+            if sum(timeline_of(each.disk.durable.last_term) not in known for each in machines) > len(machines) // 2:
                 applied = [each.membership.promotions[-1:] for each in self.oracle.oracles.values()]
-                return any(promotion.epoch not in known for last in applied for promotion in last)
+                return any(promotion.timeline not in known for last in applied for promotion in last)
             if (process := (machine := self._rng.choice(machines)).process) is not None:
                 process.later(0, self._promote, machine)
             return False
@@ -384,7 +384,7 @@ class Contest(Disaster):
         elif not self._may_rejoin:
             with suppress(ChangeRefused):
                 process.node.sites.renew(machine.site, process.raft.term)
-                self.note(f"{machine.node_id} renews its site's epoch")
+                self.note(f"{machine.node_id} renews its site's timeline")
                 process.node.ingress.request_wake()
 
     def _rejoin(self, machine: Machine) -> None:

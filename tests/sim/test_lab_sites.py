@@ -7,7 +7,7 @@ from fastkv.raft import ChangeRefused
 from fastkv.wire.client import encode_get
 from tests.sim.events import MS
 from tests.sim.lab import Lab
-from tests.sim.sites import Epochs
+from tests.sim.sites import Timelines
 
 pytestmark = pytest.mark.integration
 
@@ -16,7 +16,7 @@ def lab_with_sites(**tuning):
     lab = Lab(1, checkpoint_log_bytes=1 << 30, **tuning)
     lab.network.sites = {machine.node_id: machine.site for machine in lab.all}
     lab.crash(*lab.all)     # each process reports to the oracle that it started with
-    lab.oracle = Epochs(lab)
+    lab.oracle = Timelines(lab)
     lab.start(*lab.all)
     return lab
 
@@ -46,7 +46,7 @@ def test_a_site_that_is_promoted_while_it_catches_up_becomes_ready(nodes):
     assert process.raft.leader_commit > process.raft.log.last_index + 40
 
     promote(process)
-    lab.wait(lambda: all(each.machine.revision > 10**12 for each in parts), "the new epoch")
+    lab.wait(lambda: all(each.machine.revision > 10**12 for each in parts), "the new timeline")
     lab.wait(lambda: all(each.readiness.check().is_caught_up for each in parts), "readiness")
     assert statuses == [Status.NO_LEADER]
     assert all(index <= each.raft.log.last_index for each in parts for index, _ in each.staleness._marks)
@@ -71,7 +71,7 @@ def test_a_promotion_records_the_revision_of_the_whole_log():
     del applier.update_pause
     lab.pass_time(5)
     promote(new.process)
-    lab.wait(lambda: new.process.raft.membership.promotions, "the new epoch")
+    lab.wait(lambda: new.process.raft.membership.promotions, "the new timeline")
     assert new.process.raft.membership.promotions[0].revision == shared
 
 
@@ -79,7 +79,7 @@ def test_a_third_promotion_ends_the_conflict_of_two_others():
     lab = lab_with_sites(sites=("a", "b", "c"))
     lab.agree(3)
     a, b, c = (machine.process for machine in lab.all)
-    lab.wait(lambda: b.state.capabilities.timed_epochs and c.state.capabilities.timed_epochs, "the version")
+    lab.wait(lambda: b.state.capabilities.timed_promotions and c.state.capabilities.timed_promotions, "the version")
     lab.split(*([machine] for machine in lab.all))
     lab.pass_time(30)
     promote(b), promote(c)

@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 
 from fastkv.kv.state_machine import StateMachine
-from fastkv.model.sites import next_epoch
+from fastkv.model.sites import next_timeline
 from fastkv.node.cluster import other_promotions
 from fastkv.node.cluster.sites import Sites
 from fastkv.node.requests.admission import AdmissionControl
@@ -63,12 +63,12 @@ def test_competing_promotions_under_faults(seed):
 
 
 def ignore_the_time(term, site_number, wall_ms):
-    return next_epoch(term, site_number, 0)
+    return next_timeline(term, site_number, 0)
 
 
 CONTEST_BUGS = {
     "the names decide": (
-        mock.patch.object(other_promotions, "next_epoch", ignore_the_time), "order|until no conflict",
+        mock.patch.object(other_promotions, "next_timeline", ignore_the_time), "order|until no conflict",
     ),
     "no conflict": (
         mock.patch.object(other_promotions, "are_unordered", return_value=False), "until a conflict is reported",
@@ -110,7 +110,7 @@ def lose_less(self, find=Sites.lost_after_revision.fget):
 
 
 BUGS = {
-    "revisions are used again": (mock.patch.object(StateMachine, "_begin_epoch"), "revision|answered|another state"),
+    "revisions are used again": (mock.patch.object(StateMachine, "_begin_timeline"), "revision|answered|another state"),
     "an old node follows the new leader": (
         mock.patch.object(promotion, "may_append", return_value=True), "committed|convergence|log matching|durable",
     ),

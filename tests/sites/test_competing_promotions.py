@@ -27,10 +27,10 @@ def write(node, key):
 
 
 def renew(leader):
-    """Start a new epoch in the active site of an in-process cluster."""
+    """Start a new timeline in the active site of an in-process cluster."""
     node, revision = leader.runtime.node, leader.health()["revision"]
     leader.call(lambda: (node.sites.renew(leader.site, node.raft.term), node.ingress.request_wake()))
-    eventually(lambda: leader.health()["revision"] > revision, what="the new epoch")
+    eventually(lambda: leader.health()["revision"] > revision, what="the new timeline")
 
 
 def conflict_of(node):
@@ -90,13 +90,13 @@ def test_an_unknown_order_is_a_conflict_and_the_operator_chooses(tmp_path):
 
 def test_fifty_promotions_keep_revisions_and_lease_ids_increasing_and_below_10_to_the_14(tmp_path):
     with running_cluster(tmp_path, 2, sites="ab", in_process=True) as cluster:
-        (active,), (standby,) = map(cluster.site, "ab")
+        (active,), (passive,) = map(cluster.site, "ab")
         wait_for_version([active], 12)
         issued = [write(active, "key")]
         for _ in range(50):
             renew(active)
             issued.append(write(active, "key"))
-            eventually(lambda: standby.health()["revision"] == issued[-1][0], what="the standby")
+            eventually(lambda: passive.health()["revision"] == issued[-1][0], what="the passive site")
         for numbers in zip(*issued, strict=True):
             assert all(old + 10**11 < new < 10**14 for old, new in pairwise(numbers))
         cluster.wait_until_equal()

@@ -1,4 +1,4 @@
-"""The manual's procedures for members, in the active site and in the standby one. Each keeps the site and the role."""
+"""The manual's procedures for members, in the active site and in the passive one. Each keeps the site and the role."""
 
 import re
 import shutil
@@ -174,16 +174,16 @@ def test_after_a_quorum_loss_the_survivor_of_either_site_gets_new_voters(tmp_pat
         assert joiner.get("k")[1]["value"] == "v"
 
 
-def test_a_site_that_a_restore_omits_copies_the_data_and_stays_the_standby(tmp_path):
+def test_a_site_that_a_restore_omits_copies_the_data_and_stays_the_passive_site(tmp_path):
     with two_sites(tmp_path, 1, proxied=False) as sites:
-        (active,), (standby,) = sites.a, sites.b
+        (active,), (passive,) = sites.a, sites.b
         active.put("k", "v")
-        replicate(standby)
+        replicate(passive)
         sites.run(sites.b, "snapshot", "save", tmp_path / "backup")
         sites.cluster.close()
         sites.cluster.configure(cluster={"name": "restored", "data_dir": str(tmp_path / "new")})
         sites.run(sites.a, "snapshot", "restore", tmp_path / "backup", "--config", active.config, "--node-id", "node-1")
-        start([standby, active])
-        eventually(lambda: is_ready(standby), what="the standby to catch up")
-        assert standby.get("k")[1]["value"] == "v"
+        start([passive, active])
+        eventually(lambda: is_ready(passive), what="the passive site to catch up")
+        assert passive.get("k")[1]["value"] == "v"
         assert places(sites) == {"node-1": ("a", "voter", False), "node-2": ("b", "learner", True)}

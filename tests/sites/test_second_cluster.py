@@ -152,7 +152,7 @@ def test_a_promotion_overrules_a_removal_by_the_site_that_it_replaces(tmp_path):
         put(b, "k")
 
 
-def test_a_rebuilt_site_stops_as_a_whole_if_one_of_its_nodes_meets_the_standby(tmp_path):
+def test_a_rebuilt_site_stops_as_a_whole_if_one_of_its_nodes_meets_the_passive_site(tmp_path):
     with two_sites(tmp_path, 2, in_process=True) as sites:
         put(sites.a[0], "old")
         replicate(*sites.b)

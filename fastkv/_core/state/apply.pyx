@@ -62,14 +62,14 @@ from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.system_records import load_system_state
 from fastkv._core.state.views.read_view import decode_items
 from fastkv.model.revision_jumps import PROMOTION_STEP
-from fastkv.model.sites import REVISION_BLOCK, TIMED_EPOCHS_MIN_VERSION
+from fastkv.model.sites import REVISION_BLOCK, TIMED_PROMOTIONS_MIN_VERSION
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 # A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
 cdef uint64_t LEASE_ID_STRIDE = <uint64_t>1 << 42
 cdef uint64_t LEASE_ID_BLOCK = REVISION_BLOCK
 cdef uint64_t SHORTEST_JUMP = PROMOTION_STEP
-cdef uint64_t TIMED_EPOCHS_VERSION = TIMED_EPOCHS_MIN_VERSION
+cdef uint64_t TIMED_PROMOTIONS_VERSION = TIMED_PROMOTIONS_MIN_VERSION
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
 cdef tuple LOGIN_GROUPS = (b"", *[bytes([group]) for group in range(256)])
 
@@ -528,7 +528,7 @@ cdef class Table(Keyspace):
         cdef uint64_t lease_id = index if request[0] == LeaseOp.GRANT else load_u64(request + 8)
         result.revision = self.revision
         # Promotions and restores reuse log indexes, but no revisions.
-        if request[0] == LeaseOp.GRANT and self.limits.version >= TIMED_EPOCHS_VERSION:
+        if request[0] == LeaseOp.GRANT and self.limits.version >= TIMED_PROMOTIONS_VERSION:
             lease_id += self.revision if self.revision >= SHORTEST_JUMP else 0
         elif request[0] == LeaseOp.GRANT and self.limits.version >= SITES_MIN_VERSION:
             lease_id += self.revision - self.revision % LEASE_ID_BLOCK

@@ -1,4 +1,4 @@
-"""`fastkv site promote`: a new epoch, which starts from the site's most advanced log."""
+"""`fastkv site promote`: a new timeline, which starts from the site's most advanced log."""
 
 import time
 from datetime import UTC, datetime
@@ -9,7 +9,6 @@ from fastkv.cli.polling import polls
 from fastkv.cli.site.survey import (
     Cluster,
     Report,
-    epoch_of_node,
     has_leader,
     log_end,
     most_advanced,
@@ -17,6 +16,7 @@ from fastkv.cli.site.survey import (
     site_of,
     sites_of,
     term_of,
+    timeline_of_node,
 )
 from fastkv.errors import ChangeRefused, FastKVError, NotDone, OutcomeUnknown, Unavailable
 
@@ -31,9 +31,9 @@ class Promotion:
 
     def __init__(self, cluster: Cluster, site: str, source: Identity | None, doubt: str = "") -> None:
         self._cluster, self._site = cluster.only(site).answering(), site
-        self._known_epoch = max(epoch_of_node(node) for node in cluster.first_answers())
+        self._known_timeline = max(timeline_of_node(node) for node in cluster.first_answers())
         self._doubt = doubt
-        """Why the site needs a new epoch, although it is active. `source` is then its leader."""
+        """Why the site needs a new timeline, although it is active. `source` is then its leader."""
         self.source = source
         """The node with the most advanced log; None if a quorum has confirmed that the site is active."""
         self._started_at: float | None = None
@@ -88,10 +88,10 @@ class Promotion:
         cluster, site = self._cluster, self._site
         for _ in polls(wait_s):
             nodes = cluster.ask()
-            epoch = max(map(epoch_of_node, nodes), default=0)
-            is_renewed = not self._doubt or self.source is None or epoch > epoch_of_node(self.source)
+            timeline = max(map(timeline_of_node, nodes), default=0)
+            is_renewed = not self._doubt or self.source is None or timeline > timeline_of_node(self.source)
             if is_renewed and (leader := cluster.confirm_leader(nodes, site)) is not None:
-                if epoch < self._known_epoch:
+                if timeline < self._known_timeline:
                     raise ChangeRefused(
                         f"site {site!r} has a leader, but another site's promotion counts as later, and wins when they "
                         "meet. Check the clocks of both sites, and repeat the command"

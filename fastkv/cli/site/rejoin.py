@@ -18,7 +18,6 @@ from fastkv.cli.site.status import find_conflict
 from fastkv.cli.site.survey import (
     Cluster,
     Report,
-    epoch_of_node,
     has_leader,
     is_serving,
     log_end,
@@ -26,12 +25,13 @@ from fastkv.cli.site.survey import (
     names_of,
     site_of,
     sites_of,
+    timeline_of_node,
 )
 from fastkv.errors import ChangeRefused, OutcomeUnknown, StorageError, Timeout
 from fastkv.import_export.formats.rdb import find_divergence, is_rdb, read_rdb
 from fastkv.import_export.records import name_key
 from fastkv.import_export.redis.rdb_download import download_rdb
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.support.fsync import create_durably
 
 PRINTED_DELETIONS = 20
@@ -49,12 +49,13 @@ class Rejoin:
         self._file = file.with_stem(f"{file.stem}-{quote(cluster.name, safe='')}") if cluster.is_shard else file
         self.diverged, active = _find_diverged(cluster.answering(), site)
         """The nodes to empty."""
-        self._epoch = epoch_of_node(active)
+        self._timeline = timeline_of_node(active)
         if self.diverged:
             _check_file(self._file, active)
-        # Within an epoch, the most advanced log has all acknowledged writes.
-        by_epoch = groupby(sorted(self.diverged, key=log_end, reverse=True), lambda node: epoch_of(log_end(node)[0]))
-        sources = [most_advanced(nodes) for _, nodes in by_epoch]
+        # Within a timeline, the most advanced log has all acknowledged writes.
+        ordered = sorted(self.diverged, key=log_end, reverse=True)
+        by_timeline = groupby(ordered, lambda node: timeline_of(log_end(node)[0]))
+        sources = [most_advanced(nodes) for _, nodes in by_timeline]
         self._losses = [(node, Losses(node, active, cluster.timeout_s)) for node in sources]
         self._saved: list[tuple[Path, int]] = []
 
@@ -109,7 +110,7 @@ class Rejoin:
         cluster = self._cluster
         left = {member.node_id for member in cluster.members}
         for _ in polls(wait_s):
-            ready = [node for node in cluster.ask() if is_serving(node) and epoch_of_node(node) >= self._epoch]
+            ready = [node for node in cluster.ask() if is_serving(node) and timeline_of_node(node) >= self._timeline]
             left -= {node.node_id for node in ready if node.node_id in left and is_current(node, cluster.timeout_s)}
             if not left:
                 break
@@ -147,7 +148,7 @@ def _find_diverged(cluster: Cluster, site: str) -> tuple[list[Identity], Identit
     for _ in polls(cluster.timeout_s):
         nodes = cluster.require_answers()
         own = [node for node in nodes if site_of(node)["name"] == site]
-        latest = [node for node in own if epoch_of_node(node) == max(map(epoch_of_node, nodes))]
+        latest = [node for node in own if timeline_of_node(node) == max(map(timeline_of_node, nodes))]
         diverged = [node for node in latest if site_of(node)["lost_after_revision"] is not None]
         undecided = [node for node in own if node not in diverged and not (node in latest and has_leader(node))]
         if conflict := find_conflict([node for node in own if site_of(node).get("promoted_at_ms") is not None]):
@@ -172,7 +173,7 @@ def _check_file(file: Path, active: Identity) -> None:
         if is_rdb(source):
             next(read_rdb(source, verify=False, partial=True, expired=True, fields=fields), None)
     found = find_divergence(fields)
-    if found is None or (found.cluster, found.epoch) != (active.cluster, epoch_of_node(active)):
+    if found is None or (found.cluster, found.timeline) != (active.cluster, timeline_of_node(active)):
         raise ChangeRefused(f"{file} exists, and may have the only copy of some keys: pass another file to --save")
 
 

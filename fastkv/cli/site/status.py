@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 from fastkv.cli.node_identity import Identity
 from fastkv.cli.node_status import connect_timeout
 from fastkv.cli.polling import polls
-from fastkv.cli.site.survey import Cluster, epoch_of_node, has_leader, names_of, newest, site_of, sites_of
+from fastkv.cli.site.survey import Cluster, has_leader, names_of, newest, site_of, sites_of, timeline_of_node
 from fastkv.errors import ChangeRefused, FastKVError, Unavailable
 
 
@@ -80,7 +80,7 @@ def find_conflict(nodes: list[Identity]) -> str:
 def _describe_rival(nodes: list[Identity]) -> str:
     """Describe a leader that has not learned of a promotion of which other nodes know; empty if there is none."""
     for node in nodes:
-        if node.status["is_leader"] and has_leader(node) and epoch_of_node(node) < max(map(epoch_of_node, nodes)):
+        if node.status["is_leader"] and has_leader(node) and timeline_of_node(node) < max(map(timeline_of_node, nodes)):
             return (
                 f"site {site_of(node)['name']!r} still takes writes, and does not know that another site was promoted. "
                 "Stop its clients, and restore the link; `fastkv site status` then shows how to save its writes"

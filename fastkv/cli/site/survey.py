@@ -15,7 +15,7 @@ from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.advertised import Location
 from fastkv.errors import ChangeRefused, FastKVError, Unauthenticated, Unavailable
 from fastkv.model.shard_map import Shard
-from fastkv.model.sites import DEFAULT_SITE, epoch_of
+from fastkv.model.sites import DEFAULT_SITE, timeline_of
 from fastkv.wire.members import SiteNode, SiteStatus
 
 IF_EXITED = "A node that was removed, or belongs to a second cluster, exits; its log says how to save its data"
@@ -95,9 +95,9 @@ class Cluster(NamedTuple):
         return nodes
 
     def confirm(self, nodes: Sequence[Identity]) -> Identity | None:
-        """Return a status that a quorum of the nodes' latest epoch has just confirmed, or None."""
-        latest = max(map(epoch_of_node, nodes), default=0)
-        led = [node for node in nodes if epoch_of_node(node) == latest and has_leader(node)]
+        """Return a status that a quorum of the nodes' latest timeline has just confirmed, or None."""
+        latest = max(map(timeline_of_node, nodes), default=0)
+        led = [node for node in nodes if timeline_of_node(node) == latest and has_leader(node)]
         if not led or not is_current(node := newest(led), self.timeout_s):
             return None
         again = self._replace(members=[Member(node.node_id, "", [node.address])]).ask()
@@ -205,17 +205,17 @@ def term_of(node: Identity) -> int:
     return int(node.status["health"]["term"])
 
 
-def epoch_of_node(node: Identity) -> int:
-    """Return the latest epoch of which a node knows."""
-    return epoch_of(term_of(node))
+def timeline_of_node(node: Identity) -> int:
+    """Return the latest timeline of which a node knows."""
+    return timeline_of(term_of(node))
 
 
 def newest(nodes: Iterable[Identity]) -> Identity:
     """Return the node that knows most: the leader of the latest term, if it is among them."""
 
     def rank(node: Identity) -> tuple[int, bool, int, bool, int]:
-        is_superseded = "site" in node.status and site_of(node)["is_superseded"]    # it has an old epoch's membership
-        return epoch_of_node(node), not is_superseded, term_of(node), node.status["is_leader"], node.commit_index
+        is_superseded = "site" in node.status and site_of(node)["is_superseded"]    # its membership is outdated
+        return timeline_of_node(node), not is_superseded, term_of(node), node.status["is_leader"], node.commit_index
 
     return max(nodes, key=rank)
 

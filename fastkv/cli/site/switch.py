@@ -5,6 +5,7 @@ from fastkv.cli.polling import polls
 from fastkv.cli.site.status import find_status
 from fastkv.cli.site.survey import Cluster, Report, newest, sites_of
 from fastkv.errors import ChangeRefused, NotDone, OutcomeUnknown, Unavailable
+from fastkv.model.sites import PASSIVE
 
 MAX_LAG_S = 1.0
 """Writes pause until the site has caught up."""
@@ -19,7 +20,7 @@ def check_switch(cluster: Cluster, site: str) -> Cluster:
     target = sites_of(found.view)[site]
     if not found.is_confirmed and target["state"] != "switching":
         raise Unavailable("there is no leader; if its site is lost, see `fastkv site promote`")
-    if target["state"] in ("standby", "superseded"):
+    if target["state"] in (PASSIVE, "superseded"):
         if not target["reachable"]:
             raise ChangeRefused(f"site {site!r} is unreachable from {found.view.node_id}; nothing was changed")
         if target["lag_s"] is None or target["lag_s"] > MAX_LAG_S:
@@ -36,7 +37,7 @@ def switch(cluster: Cluster, site: str, wait_s: float, report: Report) -> str:
         if (leader := cluster.confirm_leader(nodes, site)) is not None:
             report(f"{cluster.label}site {site} is active, and {leader} is the leader")
             return leader
-        if not nodes or sites_of(view := newest(nodes))[site]["state"] != "standby":
+        if not nodes or sites_of(view := newest(nodes))[site]["state"] != PASSIVE:
             refusal = None
             continue
         try:

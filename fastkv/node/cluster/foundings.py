@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Status
 from fastkv.model.founding import Founding
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import Membership, Raft, quorum
@@ -153,12 +153,12 @@ class Foundings:
             self._on_stop(_describe_stop(self._raft.node_id, node_id))
 
     def _meet_removed(self, node_id: str, disk: int, peer: Introduction, *, is_same: bool) -> tuple[int, str]:
-        epoch = epoch_of(self._raft.log.last_term)
-        if is_same and epoch_of(peer.term) > epoch and self._parameters.disk in peer.disks:
+        timeline = timeline_of(self._raft.log.last_term)
+        if is_same and timeline_of(peer.term) > timeline and self._parameters.disk in peer.disks:
             self.overruled_removals.add(disk)       # its term supersedes this node, and with that the removal
             return Status.OK, ""
         self.overruled_removals.discard(disk)
-        if epoch_of(peer.log_term) != epoch or not is_same:     # otherwise it had no majority of its own
+        if timeline_of(peer.log_term) != timeline or not is_same:     # otherwise it had no majority of its own
             self.report(node_id, f"the removed member {node_id} has returned, and may have served clients. It stops")
         return Status.REMOVED, f"{node_id} was removed from the cluster; it cannot rejoin with this data directory"
 

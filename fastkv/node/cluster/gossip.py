@@ -14,7 +14,7 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.leader.growth import DiskState
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, SiteReport, Transport
 from fastkv.raft import Raft
@@ -157,7 +157,7 @@ class Gossip:
         for field, on_change in self.report_watchers.items():
             if previous is None or previous.report.get(field) != status.report.get(field):
                 on_change()
-        if epoch_of(status.term) == epoch_of(self._raft.term):      # epochs reuse each other's log indexes
+        if timeline_of(status.term) == timeline_of(self._raft.term):      # timelines reuse each other's log indexes
             self._hash_checker.record(node_id, points)
         return status
 

@@ -65,7 +65,7 @@ class HashChecker:
         self.alarm = self.alarm or reason
 
     def clear(self) -> None:
-        """Discard all hashes, because a new epoch has other entries at their indexes."""
+        """Discard all hashes, because a new timeline has other entries at their indexes."""
         self._hashes.clear()
 
     def reset(self) -> None:

@@ -9,7 +9,7 @@ from statistics import median_low
 
 from fastkv.model.capabilities import capabilities_of
 from fastkv.model.revision_jumps import promoted_revision
-from fastkv.model.sites import MAX_SITES, Promotion, are_unordered, epoch_of, is_timed, next_epoch
+from fastkv.model.sites import MAX_SITES, Promotion, are_unordered, is_timed, next_timeline, timeline_of
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.ticks import Ticks
 from fastkv.node.cluster.gossip import Gossip
@@ -23,7 +23,7 @@ class OtherPromotions:
     def __init__(self, raft: Raft, gossip: Gossip, time: ClusterTime, ticks: Ticks, tick_ms: float) -> None:
         self._raft, self._gossip, self._time = raft, gossip, time
         self._ticks, self._tick_ms = ticks, tick_ms
-        self._initial_epoch = epoch_of(raft.term)
+        self._initial_timeline = timeline_of(raft.term)
 
     @property
     def _statuses(self) -> dict[str, PeerStatus]:
@@ -51,11 +51,11 @@ class OtherPromotions:
         for other in [status.site.promotions for status in self._statuses.values() if status.site]:
             if not own or not other or other[-1] in own:
                 continue
-            if max(own[-1].epoch, other[-1].epoch) < epoch_of(self._raft.term):
+            if max(own[-1].timeline, other[-1].timeline) < timeline_of(self._raft.term):
                 continue        # a third promotion has superseded both
             clocks_ms = self._read_wall_clock(own[-1].site), self._read_wall_clock(other[-1].site)
             if are_unordered(own, other, now_ms=min(clocks_ms), skew_ms=max(clocks_ms) - min(clocks_ms)):
-                stopped, chosen = sorted((own[-1], other[-1]), key=lambda promotion: promotion.epoch)
+                stopped, chosen = sorted((own[-1], other[-1]), key=lambda promotion: promotion.timeline)
                 return (
                     f"conflict: {_describe(stopped)} and {_describe(chosen)} were promoted separately, and the clocks "
                     f"do not show which was last. Both keep their data, and {stopped.site!r} serves nothing. Choose "
@@ -64,15 +64,15 @@ class OtherPromotions:
         return ""
 
     def describe_higher_revisions(self) -> str:
-        """Explain that an epoch which this log has superseded began at a higher revision; empty if none did."""
+        """Explain that a timeline which this log has superseded began at a higher revision; empty if none did."""
         own = self._raft.membership.promotions
         for other in self._find_missing():
-            if own and other.epoch < own[-1].epoch and other.start > own[-1].start:
+            if own and other.timeline < own[-1].timeline and other.start > own[-1].start:
                 return f"site {other.site!r} has issued higher revisions and fencing tokens than site {own[-1].site!r}"
         return ""
 
     def describe_doubt(self) -> str:
-        """Explain why the active site may need a new epoch; empty if it is known not to."""
+        """Explain why the active site may need a new timeline; empty if it is known not to."""
         membership, recent = self._raft.membership, self._gossip.recent_statuses(self._ticks.now)
         for site in membership.sites:
             voters = membership.voters_in(site)     # a majority has the term of each promotion that the site has won
@@ -86,13 +86,13 @@ class OtherPromotions:
         """Return the promotion of this node's site, from the revision and the clock of its applied state."""
         raft, membership, missing = self._raft, self._raft.membership, self._find_missing()
         site = membership.site_of(raft.node_id)
-        number, known_epoch = membership.sites.index(site), epoch_of(raft.term)
-        wall_ms = self._read_wall_clock(site) if capabilities_of(membership.version).timed_epochs else None
-        epoch = next_epoch(raft.term, number, wall_ms)
-        if not is_timed(epoch):
-            return Promotion(site, epoch, revision)
-        clock = membership.revision_clock_in(epoch)
-        steps = 0 if self._is_only_site_in_epoch(site) else 1
+        number, known_timeline = membership.sites.index(site), timeline_of(raft.term)
+        wall_ms = self._read_wall_clock(site) if capabilities_of(membership.version).timed_promotions else None
+        timeline = next_timeline(raft.term, number, wall_ms)
+        if not is_timed(timeline):
+            return Promotion(site, timeline, revision)
+        clock = membership.revision_clock_in(timeline)
+        steps = 0 if self._is_only_site_in_timeline(site) else 1
         first_revision = max(
             promoted_revision(revision, revision_clock, clock, steps=steps),
             # The log's last promotion may not be applied yet.
@@ -100,20 +100,20 @@ class OtherPromotions:
             *(promoted_revision(each.start, clock, clock) for each in missing),
             revision + 1,
         )
-        lost_to = known_epoch if raft.is_superseded and known_epoch % MAX_SITES != number else 0
-        overrides = max([lost_to, *(other.epoch for other in missing)])
-        return Promotion(site, epoch, revision, overrides, first_revision)
+        lost_to = known_timeline if raft.is_superseded and known_timeline % MAX_SITES != number else 0
+        overrides = max([lost_to, *(other.timeline for other in missing)])
+        return Promotion(site, timeline, revision, overrides, first_revision)
 
-    def _is_only_site_in_epoch(self, site: str) -> bool:
-        """Return whether this site began its epoch while this node ran, and no other site has learned of it.
+    def _is_only_site_in_timeline(self, site: str) -> bool:
+        """Return whether this site began its timeline while this node ran, and no other site has learned of it.
 
         A repeated promotion then takes no further step, so that a later one of another site still passes it.
         """
-        raft, epoch = self._raft, epoch_of(self._raft.term)
-        if raft.is_superseded or epoch == self._initial_epoch or site != raft.membership.active_site:
+        raft, timeline = self._raft, timeline_of(self._raft.term)
+        if raft.is_superseded or timeline == self._initial_timeline or site != raft.membership.active_site:
             return False
         remote = [status for peer, status in self._statuses.items() if raft.membership.site_of(peer) != site]
-        return all(epoch_of(status.term) != epoch for status in remote)
+        return all(timeline_of(status.term) != timeline for status in remote)
 
 
 def _describe(promotion: Promotion) -> str:

@@ -1,13 +1,13 @@
 """Detects that this node's disk was reverted to an older state, although the leader has changed (docs/adr/0178).
 
-A committed entry that is durable on a disk stays there until it is compacted, or until a new epoch begins. Each status
-names the last such entry of every member, as far as the sender knows. So a node that has lost entries learns of it from
-the first peer that it meets, even if that peer has restarted meanwhile.
+A committed entry that is durable on a disk stays there until it is compacted, or until a new timeline begins. Each
+status names the last such entry of every member, as far as the sender knows. So a node that has lost entries learns of
+it from the first peer that it meets, even if that peer has restarted meanwhile.
 """
 
 from collections.abc import Mapping
 
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.raft import DiskReverted, Raft
 
@@ -37,7 +37,7 @@ class RevertDetector:
         """Keep the newer entries of a peer's report. Raise DiskReverted if this node has lost the one for its disk."""
         raft = self._raft
         term, index = stored.get(self._disk, (0, 0))
-        is_expected = index > raft.log.base_index and epoch_of(term) >= epoch_of(raft.term)
+        is_expected = index > raft.log.base_index and timeline_of(term) >= timeline_of(raft.term)
         if is_expected and not self._installer.restarting and not raft.log.matches(index, term):
             raise DiskReverted(f"{peer} knows that it had entry {index} of term {term}")
         for disk, entry in stored.items():

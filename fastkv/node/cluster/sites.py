@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 from fastkv.kv.state_machine import StateMachine
+from fastkv.model.sites import PASSIVE
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.clocks.ticks import Ticks
 from fastkv.node.cluster.gossip import Gossip
@@ -92,7 +93,7 @@ class Sites:
         ages_ms = [each.age_ms for each in reports if each.age_ms is not None and not each.is_superseded]
         status: SiteStatus = {
             "name": site,
-            "state": "standby",
+            "state": PASSIVE,
             "members": list(members),
             "reachable": [each for each in members if each == raft.node_id or self._gossip.status_of(each, now)],
             "lag_s": min(ages_ms) / 1000 if ages_ms else None,
@@ -163,7 +164,7 @@ class Sites:
         return ""
 
     def promote(self, site: str) -> None:
-        """Start the election for a new epoch. Raises ChangeRefused."""
+        """Start the election for a new timeline. Raises ChangeRefused."""
         self._require_site(site)
         if obstacle := self._find_obstacle():
             raise ChangeRefused(obstacle)
@@ -175,7 +176,7 @@ class Sites:
         self._campaign()
 
     def renew(self, site: str, term: object) -> None:
-        """Start a new epoch in the active site, so that it outranks all earlier promotions. Raises ChangeRefused.
+        """Start a new timeline in the active site, so that it outranks all earlier promotions. Raises ChangeRefused.
 
         This node must be the leader in `term`, so a request takes effect only once.
         """

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.cluster.members import Members
 from fastkv.node.interfaces import Transport
 from fastkv.node.replication.feeders import FitnessReporter
@@ -43,8 +43,8 @@ class RaftReceiver:
             self._raft.note_term(term)
 
     def _postpones(self, term: int) -> bool:
-        """Return whether a new epoch must wait for a snapshot of the old one, which must not replace its entries."""
-        return epoch_of(term) > epoch_of(self._raft.term) and (self._installer.busy or self._fetch.is_finishing)
+        """Return whether a new timeline must wait for a snapshot of the old one, which must not replace its entries."""
+        return timeline_of(term) > timeline_of(self._raft.term) and (self._installer.busy or self._fetch.is_finishing)
 
     def receive_notice(self, message: Message, feeder: str) -> None:
         """Pass on a SNAPSHOT message that names the snapshot's source."""

@@ -16,7 +16,7 @@ from dataclasses import replace
 
 from fastkv._core.codes import Status
 from fastkv.kv.store import IncomingSnapshot, Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, Store, StoreFull
-from fastkv.model.sites import epoch_of
+from fastkv.model.sites import timeline_of
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.replication.catch_up import SILENT_TIMEOUTS
 from fastkv.node.replication.snapshot_attempts import LOG_DELETED, SnapshotAttempts
@@ -69,8 +69,8 @@ class SnapshotServer:
         self._creating = False
         self._unused_ticks = self._failed_ticks = 0
         self.sent_bytes = 0
-        self.epoch = 0
-        """That of the applied state. A snapshot of an earlier epoch is not offered."""
+        self.timeline = 0
+        """That of the applied state. A snapshot of an earlier timeline is not offered."""
 
     @property
     def has_failed(self) -> bool:
@@ -96,7 +96,7 @@ class SnapshotServer:
     def _matches(self, info: SnapshotInfo, request: SnapshotRequest) -> bool:
         if request.index:
             return (request.index, request.checksum) == (info.applied_index, info.checksum)
-        return info.applied_index >= request.min_index and epoch_of(info.applied_term) >= self.epoch
+        return info.applied_index >= request.min_index and timeline_of(info.applied_term) >= self.timeline
 
     def _on_created(self, snapshot: Snapshot | None, error: BaseException | None) -> None:
         self._creating = False
@@ -194,8 +194,8 @@ class SnapshotFetcher:
         self._newer_index = 0
         """The index that is preferred to `_min_index`, after a snapshot did not fit."""
         self.received_bytes = 0
-        self.epoch = 0
-        """A snapshot of an earlier epoch is refused, because it may have writes that were lost."""
+        self.timeline = 0
+        """A snapshot of an earlier timeline is refused, because it may have writes that were lost."""
         self.elected = ""
         """The leader, if this node has voted for it. Its state is kept, and it may need this node to commit more."""
         self.attempts = SnapshotAttempts()
@@ -418,7 +418,7 @@ class SnapshotFetcher:
             return info == self._info
         if info.applied_index < self._newer_index:      # a late chunk of the snapshot that did not fit
             return False
-        may_be_lost = epoch_of(info.applied_term) < self.epoch and node_id != self.elected
+        may_be_lost = timeline_of(info.applied_term) < self.timeline and node_id != self.elected
         if info.applied_index < self._min_index or may_be_lost:
             self._partial = None
             self._next_source()

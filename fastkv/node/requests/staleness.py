@@ -112,7 +112,7 @@ class StalenessTracker:
         marks.append((index, current_ns))
 
     def discard_marks(self) -> None:
-        """Stop waiting for the commit indexes of an earlier epoch."""
+        """Stop waiting for the commit indexes of an earlier timeline."""
         self._marks.clear()
 
     def _commit_current_ns(self, commit_index: int) -> int:

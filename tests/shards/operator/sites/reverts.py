@@ -54,7 +54,7 @@ REVERTS = {
     ),
     "names-of-sites-decide": Revert(
         (
-            Edit(PROMOTIONS, "next_epoch(raft.term, number, wall_ms)", "next_epoch(raft.term, number)"),
+            Edit(PROMOTIONS, "next_timeline(raft.term, number, wall_ms)", "next_timeline(raft.term, number)"),
             Edit(PROMOTIONS, "if are_unordered(", "if False and are_unordered("),
         ),
         Plan("stop a; cut c; promote c; promote b; heal", "abc"),
