@@ -216,7 +216,6 @@ cpdef enum:
     SESSION_WINDOW = 1024           # number of recent results saved per session
 
     # The protocol versions at which a rule changes. Those below the range in `version.py` apply to old log entries.
-    DATABASE_MIN_VERSION = 7              # a client announces it to use databases other than 0
     SITES_MIN_VERSION = 11                # sites, and lease IDs that follow the revision's block
     MANY_LEASES_MIN_VERSION = 11          # the number of leases follows `RequestLimits`
     KEPT_TYPE_MIN_VERSION = 12            # a put changes a key's type only with CommandFlag.REPLACE_TYPE
