@@ -12,7 +12,9 @@ import sys
 from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder, SourceFileLoader
 
 _BY_DIRECTORY = {
-    "api/http": "body_parser kv params parser protocol records request responses routes",
+    "api/http": "body_parser params request responses routes",
+    "api/http/connection": "parser protocol",
+    "api/http/keys": "kv records",
     "kv": "change_history checkpointer long_reads scanner state_machine",
     "model": "capabilities raft_log_types sites",
     "node": "components dispatch interfaces maintenance node peers ready_handler state",
@@ -24,8 +26,12 @@ _BY_DIRECTORY = {
     "proposer reads recent_reads sequencer staleness watches write_path",
     "raft": "conf_change election follower handlers leader leader_lease leader_state leader_transfer log messages "
     "deferred_followers progress promotion quorum raft read_index ready unstable",
-    "server": "client_memory peer_frames peer_link scheduler stall_monitor ticker",
-    "service": "key_value request_metrics results",
+    "server": "scheduler ticker",
+    "server/connections": "client_memory",
+    "server/links": "peer_frames peer_link",
+    "server/monitoring": "stall_monitor",
+    "service/reports": "request_metrics",
+    "service/requests": "key_value results",
     "storage/wal": "format index wal",
     "support": "invariants",
     "wire": "commands peer requests",

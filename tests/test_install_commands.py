@@ -46,7 +46,7 @@ def test_every_pip_command_succeeds(tmp_path):
         if re.search(r"install ['\"]?(\.|git\+|dist/)", command):
             assert run(programs / "fastkv", "version", cwd=tmp_path).startswith("fastkv "), command
     run(programs / "python", source / "scripts/check_installation.py", cwd=tmp_path)
-    run(programs / "python", "-c", "import fastkv.server.tracing, matplotlib, psycopg, redis", cwd=tmp_path)
+    run(programs / "python", "-c", "import fastkv.server.monitoring.tracing, matplotlib, psycopg, redis", cwd=tmp_path)
 
 
 @pytest.mark.needs("apt-get")

@@ -122,7 +122,9 @@ def test_decision_logic_never_blocks() -> None:
 
 
 TYPED_APIS = sorted(path for path in (PACKAGE / "api").rglob("*.py") if "binary" not in path.relative_to(PACKAGE).parts)
-ENCODINGS = {"fastkv.service.encoded", "fastkv.wire.transactions", "fastkv.wire.watches", "fastkv.codec.record"}
+ENCODINGS = {
+    "fastkv.service.requests.encoded", "fastkv.wire.transactions", "fastkv.wire.watches", "fastkv.codec.record",
+}  # fmt: skip
 
 
 def test_only_the_binary_api_knows_the_binary_encoding() -> None:
@@ -210,7 +212,7 @@ def is_of_self(attribute):
 ABOVE_A_NODE = "api", "server", "service"
 WIRING = {"server/builder.py", "server/runtime.py", "service/node_service.py", "service/shards/service.py"}
 """They take objects apart, and pass each part to the constructors that need it."""
-DRIVERS = {"server/peer_frames.py", "server/scheduler.py"}
+DRIVERS = {"server/links/peer_frames.py", "server/scheduler.py"}
 """They report events to the node."""
 COMPILED_PARTS = {"CommandIngress", "Engine", "Ingress", "Outbox", "Scripts", "Table"}
 

@@ -1,4 +1,4 @@
-"""Estimates of the memory that clients' state takes, for `server/client_memory.py`.
+"""Estimates of the memory that clients' state takes, for `server/connections/client_memory.py`.
 
 An object that a connection can keep alive has a `memory_bytes` property, which its owner adds to its own.
 tests/server/test_client_state.py compares the sums with the heap of a real node.

@@ -236,7 +236,7 @@ class PeerStatus:
     release: str = ""
     """The peer's fastkv version."""
     report: dict[str, Any] = field(default_factory=dict)
-    """The unvalidated report of the peer's server; see `fastkv.server.overview`."""
+    """The unvalidated report of the peer's server; see `fastkv.server.monitoring.overview`."""
     time: tuple[int, int] | None = None
     """Cluster time, and the term from which it derives; see `cluster_time`."""
     reached: dict[str, str] = field(default_factory=dict)

@@ -13,9 +13,17 @@ from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, Protocol
 from fastkv.codec import COMPILED
 from fastkv.errors import BadBackup, NoSpace, Timeout, Unavailable
 from fastkv.model.shard_map import ALL_SLOTS
-from fastkv.storage.backup_contents import Contents, read_contents, read_file_contents
-from fastkv.storage.backup_format import Backup, Progress, Stage, StreamInfo, no_progress, read_backup, silent_stage
-from fastkv.storage.backup_pipe import PipeWriter
+from fastkv.storage.backup.backup_contents import Contents, read_contents, read_file_contents
+from fastkv.storage.backup.backup_format import (
+    Backup,
+    Progress,
+    Stage,
+    StreamInfo,
+    no_progress,
+    read_backup,
+    silent_stage,
+)
+from fastkv.storage.backup.backup_pipe import PipeWriter
 from fastkv.storage.lmdb.format import encode_identity
 from fastkv.support.file_kinds import BBOLT, identify_file
 from fastkv.support.fsync import is_disk_full
@@ -26,9 +34,9 @@ if TYPE_CHECKING:
     from fastkv.offline.pipe import Pipe
 
 if TYPE_CHECKING or COMPILED:
-    from fastkv.storage.backup_file import BackupWriter
+    from fastkv.storage.backup.backup_file import BackupWriter
 else:
-    from fastkv.storage.portable_backup import PortableBackupWriter as BackupWriter
+    from fastkv.storage.backup.portable_backup import PortableBackupWriter as BackupWriter
 
 SUFFIX = ".fkvbackup"
 
@@ -63,7 +71,7 @@ def status(file: Path | Pipe, stage: Stage = silent_stage) -> dict[str, Any]:
     """Verify a whole backup or etcd snapshot, and describe it. Raises BadBackup, NoSpace or OSError."""
     from fastkv.config.settings import Limits
     from fastkv.offline.etcd_snapshot import open_snapshot
-    from fastkv.storage.backup_file import verify_backup
+    from fastkv.storage.backup.backup_file import verify_backup
 
     if not isinstance(file, Path):
         return _status_of_pipe(file, stage)

@@ -23,8 +23,8 @@ from fastkv.errors import BadBackup, StorageError
 from fastkv.model.shard_map import Shard, field, format_slots, missing_slots
 from fastkv.offline.backup_files import SUFFIX, Received
 from fastkv.offline.destinations import SET_PREFIX, Destination
-from fastkv.storage.backup_contents import Contents
-from fastkv.storage.lineage import Lineage
+from fastkv.storage.backup.backup_contents import Contents
+from fastkv.storage.backup.lineage import Lineage
 
 MANIFEST = "shards.json"
 INCOMPLETE_MANIFEST = "incomplete.json"

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import DirectoryInUse, NoDataDirectory, NotReadable, StorageError
-from fastkv.storage.backup_format import Stage, silent_stage
+from fastkv.storage.backup.backup_format import Stage, silent_stage
 from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, HISTORY_NAME, LOCK_NAME
 from fastkv.storage.file_permissions import check_readable, chown_to_owner, owner_hint
 from fastkv.storage.format_versions import check_format_versions

@@ -14,8 +14,8 @@ from functools import lru_cache
 from pathlib import Path
 
 from fastkv.errors import BadBackup, StorageError
-from fastkv.storage.backup_contents import Contents, read_contents, read_file_contents
-from fastkv.storage.backup_format import read_backup, rename_no_replace
+from fastkv.storage.backup.backup_contents import Contents, read_contents, read_file_contents
+from fastkv.storage.backup.backup_format import read_backup, rename_no_replace
 from fastkv.storage.file_permissions import chown_to_owner
 from fastkv.support.fsync import create_durably, sync_directory
 

@@ -26,9 +26,9 @@ from fastkv.errors import BackupExists, NoSpace, RestoreRefused, StorageError
 from fastkv.kv.auth import AuthDocument
 from fastkv.model.shard_map import ALL_SLOTS
 from fastkv.offline.bbolt_writer import write_bbolt
-from fastkv.storage.backup_contents import read_file_contents
-from fastkv.storage.backup_file import PART_SUFFIX, verify_backup
-from fastkv.storage.backup_format import Backup, Progress, Stage, rename_no_replace, silent_stage
+from fastkv.storage.backup.backup_contents import read_file_contents
+from fastkv.storage.backup.backup_file import PART_SUFFIX, verify_backup
+from fastkv.storage.backup.backup_format import Backup, Progress, Stage, rename_no_replace, silent_stage
 from fastkv.storage.lmdb.views import read_image
 from fastkv.support.fsync import is_disk_full, sync_directory, sync_file
 

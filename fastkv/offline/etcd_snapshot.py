@@ -26,7 +26,7 @@ from fastkv.codec.record import Record
 from fastkv.config import Limits
 from fastkv.errors import BadBackup, StorageError
 from fastkv.offline.bbolt import BboltError, BboltFile, Span
-from fastkv.storage.backup_format import Progress, Stage, silent_stage
+from fastkv.storage.backup.backup_format import Progress, Stage, silent_stage
 
 LEASED_KEY_BYTES = 1024
 """A generous estimate of the memory for deleting one key of a lease."""

@@ -14,7 +14,7 @@ from fastkv.kv.store import StoreMeta
 from fastkv.node.cluster.members import initial_membership
 from fastkv.offline.etcd_snapshot import MAX_TTL_S, EtcdSnapshot
 from fastkv.offline.new_store import fill_store
-from fastkv.storage.backup_format import Progress
+from fastkv.storage.backup.backup_format import Progress
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 
 

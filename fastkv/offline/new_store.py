@@ -9,7 +9,7 @@ from pathlib import Path
 from fastkv._core.state.state_hash import hash_of
 from fastkv.config import NodeConfig
 from fastkv.kv.store import Changes, StoreMeta
-from fastkv.storage.backup_format import Progress
+from fastkv.storage.backup.backup_format import Progress
 from fastkv.storage.lmdb.store import LmdbStore
 
 COMMIT_BYTES = 16 << 20

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from fastkv.errors import BadBackup, FastKVError
-from fastkv.storage.backup_format import Stage, describe_other_file
+from fastkv.storage.backup.backup_format import Stage, describe_other_file
 from fastkv.storage.direct_io import CHUNK_BYTES, DirectWriter
 from fastkv.support.file_kinds import BBOLT, HEAD_BYTES, STORE, identify
 

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from fastkv.config import NodeConfig
 from fastkv.errors import ConfigError, DataElsewhere, StorageError
 from fastkv.kv.store import StoreMeta, StoreUnavailable
+from fastkv.storage.backup.restore_origin import read_origin
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lmdb.store import LmdbStore
-from fastkv.storage.restore_origin import read_origin
 from fastkv.storage.wal.recovery import find_segments
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from fastkv.errors import RestoreRefused, StorageError
 from fastkv.kv.store import Items, StoreUnavailable
 from fastkv.offline.new_store import Pair, fill_store
 from fastkv.offline.postgres import importing_psycopg
-from fastkv.storage.backup_format import Progress, Stage
-from fastkv.storage.restore_origin import member_disks
+from fastkv.storage.backup.backup_format import Progress, Stage
+from fastkv.storage.backup.restore_origin import member_disks
 
 if TYPE_CHECKING:
     from fastkv.storage.postgres.tables import AboutRow, Tables

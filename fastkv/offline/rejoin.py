@@ -12,7 +12,7 @@ from pathlib import Path
 from fastkv.config import OFF, NodeConfig
 from fastkv.model.raft_log_types import HardState
 from fastkv.offline import postgres
-from fastkv.storage.archive import end_runs
+from fastkv.storage.backup.archive import end_runs
 from fastkv.storage.directory import HISTORY_NAME, REJOIN_FILE, DataDirectory
 from fastkv.storage.wal.format import MIN_SEGMENT_BYTES, log_identity
 from fastkv.storage.wal.recovery import scan

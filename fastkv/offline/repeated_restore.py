@@ -7,11 +7,11 @@ from pathlib import Path
 
 from fastkv.config import NodeConfig
 from fastkv.errors import RestoreRefused
+from fastkv.storage.backup.restore_origin import read_origin
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.lmdb.snapshot import read_meta
-from fastkv.storage.restore_origin import read_origin
 from fastkv.storage.wal.format import log_identity
 from fastkv.storage.wal.recovery import scan
 

@@ -12,7 +12,7 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreMeta
 from fastkv.model.raft_log_types import Segment
 from fastkv.offline.new_store import open_store
-from fastkv.storage.backup_format import Progress
+from fastkv.storage.backup.backup_format import Progress
 
 HISTORY_BYTES = 1 << 20
 """The history is not restored, so it only needs to be large enough that its blocks are reused."""

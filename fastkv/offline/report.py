@@ -8,7 +8,7 @@ from fastkv.node.cluster.members import describe_member
 from fastkv.offline.check import LOG, STORE, CheckReport, Corruption, SnapshotFile, check, locked
 from fastkv.offline.repair import NEW_MEMBER, RepairPlan, execute_repair, plan_repair, store_identity
 from fastkv.raft import Membership
-from fastkv.storage.backup_format import Stage, silent_stage
+from fastkv.storage.backup.backup_format import Stage, silent_stage
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.wal.check import LogReport
 from fastkv.wire.members import MemberOnDisk

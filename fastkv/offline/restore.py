@@ -9,8 +9,8 @@ state. The new cluster has the old cluster's keys, but is separate from it:
   sees different data under a revision that it knows, and no fencing token is issued twice. Sessions and idempotency
   keys in the backup are restored, so a write that it contains is not applied twice.
 
-With a log archive (`storage.archive`), the regular state machine replays committed entries on top of the backup, up to
-an index, a revision or a time. For a stopped node, it replays that node's whole log (`surviving_node`).
+With a log archive (`storage.backup.archive`), the regular state machine replays committed entries on top of the backup,
+up to an index, a revision or a time. For a stopped node, it replays that node's whole log (`surviving_node`).
 
 The directory is built under a temporary name and renamed once it is durable, so an interrupted restore leaves nothing
 that a node would start from.
@@ -52,13 +52,14 @@ from fastkv.offline.replay import Replay
 from fastkv.offline.shard_restore import mark_restored
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
-from fastkv.storage.archive_read import ArchivedLog, find_runs, may_extend
-from fastkv.storage.backup_file import copy_state, verify_backup, verify_state
-from fastkv.storage.backup_format import Backup, Stage, read_backup, silent_stage
+from fastkv.storage.backup.archive_read import ArchivedLog, find_runs, may_extend
+from fastkv.storage.backup.backup_file import copy_state, verify_backup, verify_state
+from fastkv.storage.backup.backup_format import Backup, Stage, read_backup, silent_stage
+from fastkv.storage.backup.lineage import Lineage
+from fastkv.storage.backup.restore_origin import RestoreOrigin, member_disks, write_origin
 from fastkv.storage.directory import SECURED_FILE, DataDirectory
 from fastkv.storage.file_permissions import chown_for_node, create_for_node
 from fastkv.storage.identity import IDENTITY_FILE
-from fastkv.storage.lineage import Lineage
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
 from fastkv.storage.lmdb.snapshot import (
@@ -69,7 +70,6 @@ from fastkv.storage.lmdb.snapshot import (
     reserve_lock_file,
     set_meta,
 )
-from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 from fastkv.support.file_kinds import BBOLT, identify_file

@@ -1,7 +1,7 @@
 """Removes old backups, and the archived log that only they needed.
 
 Only files and sets with generated names are considered, and only those of the clusters that were just backed up.
-Other clusters may share the destination and the archive, even under the same name (`storage.lineage`).
+Other clusters may share the destination and the archive, even under the same name (`storage.backup.lineage`).
 """
 
 import re
@@ -15,7 +15,7 @@ from fastkv.model.shard_map import ALL_SLOTS
 from fastkv.offline.backup_files import Received, file_prefix
 from fastkv.offline.backup_sets import INCOMPLETE_MANIFEST, MANIFEST, TIME_FORMAT, OnUnreadable, StoredSet, find_sets
 from fastkv.offline.destinations import UNVERIFIED_SUFFIX, Destination, Remote
-from fastkv.storage.backup_contents import Contents
+from fastkv.storage.backup.backup_contents import Contents
 
 ABANDONED_AFTER = timedelta(days=1)
 """No upload takes this long."""
@@ -168,7 +168,7 @@ def _abandoned_uploads(sizes: Mapping[str, int], clusters: Collection[str]) -> I
 
 
 def _prune_archive(archive: Path, newest: Stored, older: list[Stored], expired: list[Stored]) -> list[str]:
-    from fastkv.storage.archive_read import prune  # needs the server
+    from fastkv.storage.backup.archive_read import prune  # needs the server
 
     removed = []
     for cluster in newest.backups:

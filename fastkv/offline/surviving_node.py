@@ -12,7 +12,7 @@ from fastkv.errors import RestoreRefused
 from fastkv.model.raft_log_types import Segment
 from fastkv.offline.check import check
 from fastkv.raft import Membership
-from fastkv.storage.backup_format import Progress, Stage
+from fastkv.storage.backup.backup_format import Progress, Stage
 from fastkv.storage.direct_io import CHUNK_BYTES
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.time_lag import read_lag

@@ -7,7 +7,7 @@ from fastkv._core.log.append_entries import fill
 from fastkv.errors import NoDataDirectory
 from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.offline.check import locked
-from fastkv.storage.backup_format import Stage, silent_stage
+from fastkv.storage.backup.backup_format import Stage, silent_stage
 from fastkv.storage.format_versions import check_format_versions
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.wal.format import log_identity

@@ -30,7 +30,7 @@ from fastkv.node.cluster.members import initial_membership
 from fastkv.node.cluster.versions import check_version_supported
 from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
-from fastkv.storage.archive import LogArchive
+from fastkv.storage.backup.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.history_files import HistoryFiles
 from fastkv.storage.lmdb.disk_space import DiskSpace

@@ -38,38 +38,39 @@ from fastkv.offline import rejoin, reverted
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.offline.self_repair import discard_corrupt_store
 from fastkv.raft import CANDIDATE, LEADER, DiskReverted
-from fastkv.server import fd_limit, malloc_tuning, reserved_memory, secured_data, signals, systemd
+from fastkv.server import secured_data
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
-from fastkv.server.client_memory import ClientMemory
-from fastkv.server.clients import Clients
+from fastkv.server.connections.client_memory import ClientMemory
+from fastkv.server.connections.clients import Clients
+from fastkv.server.connections.revoked_connections import RevokedConnections
+from fastkv.server.connections.trial_recorder import TrialRecorder
+from fastkv.server.links.peer_frames import PeerFrames
+from fastkv.server.links.peer_link import PeerLinks
+from fastkv.server.links.shard_forwarder import ShardForwarder
+from fastkv.server.links.shard_link import ShardLink
 from fastkv.server.listeners import create_channels, create_listeners
-from fastkv.server.metrics import (
+from fastkv.server.monitoring.metrics import (
     BATCH_BOUNDS,
     CHECKPOINT_BOUNDS_S,
     DISK_BOUNDS_S,
     NodeMetrics,
     NodeStats,
 )
-from fastkv.server.overview import Overview
-from fastkv.server.peer_frames import PeerFrames
-from fastkv.server.peer_link import PeerLinks
+from fastkv.server.monitoring.overview import Overview
+from fastkv.server.monitoring.stall_monitor import StallMonitor, probe_interval_ms
+from fastkv.server.process import fd_limit, malloc_tuning, reserved_memory, signals, systemd
 from fastkv.server.reclaimer import Reclaimer
 from fastkv.server.rejection import Rejection
-from fastkv.server.revoked_connections import RevokedConnections
 from fastkv.server.scheduler import Scheduler
-from fastkv.server.shard_forwarder import ShardForwarder
-from fastkv.server.shard_link import ShardLink
-from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
-from fastkv.server.trial_recorder import TrialRecorder
-from fastkv.service import advertised
-from fastkv.service.authentication import login_example
+from fastkv.service.access.authentication import login_example
+from fastkv.service.cluster import advertised
+from fastkv.service.cluster.history_transfer import HistoryTransfer
 from fastkv.service.diagnostics import latency
-from fastkv.service.history_transfer import HistoryTransfer
 from fastkv.service.listeners import ServiceListeners
 from fastkv.service.node_service import NodeService
-from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
-from fastkv.service.status_reports import ROLE_NAMES, StatusSources
+from fastkv.service.reports.request_metrics import BinaryRequestMetrics, Distribution, Requests
+from fastkv.service.reports.status_reports import ROLE_NAMES, StatusSources
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.file_permissions import owner_hint
 from fastkv.version import FINALIZE_FIRST, OLDEST_PROTOCOL_VERSION, __version__
@@ -77,7 +78,7 @@ from fastkv.wire.introduction import SAME_NAME
 
 if TYPE_CHECKING:
     from fastkv.api.etcd.server import EtcdServer
-    from fastkv.server.tracing import Tracing
+    from fastkv.server.monitoring.tracing import Tracing
 
 log = logging.getLogger(__name__)
 
@@ -161,7 +162,7 @@ async def _serve(config: NodeConfig) -> int:
 def _traced(config: NodeConfig, links: PeerLinks) -> tuple[Tracing, Transport]:
     """Set up tracing and a traced transport. Raise ConfigError if OpenTelemetry is not installed."""
     try:
-        from fastkv.server.tracing import TracedLinks, Tracing, otlp_provider
+        from fastkv.server.monitoring.tracing import TracedLinks, Tracing, otlp_provider
     except ImportError as error:
         remedy = "run `pip install opentelemetry-sdk opentelemetry-exporter-otlp-proto-http`"
         missing = f"tracing.enabled requires OpenTelemetry: {remedy} ({error})"
@@ -326,7 +327,7 @@ class Runtime:
         self.etcd: EtcdServer | None = None
         if config.server.etcd_port:
             from fastkv.api.etcd import server as etcd  # only then, because importing protobuf slows the start
-            from fastkv.server.etcd_metrics import EtcdMetrics
+            from fastkv.server.monitoring.etcd_metrics import EtcdMetrics
 
             self.etcd = etcd.EtcdServer(
                 self.service, self.node.ingress, self.node.outbox, backups, encryption,

@@ -7,11 +7,11 @@ from typing import Final
 from fastkv.node import Node
 from fastkv.raft import Leadership
 from fastkv.server.builder import TICKS_PER_HEARTBEAT
-from fastkv.server.client_memory import ClientMemory
-from fastkv.server.cpu_pressure import CpuPressure
-from fastkv.server.stall_monitor import StallMonitor
+from fastkv.server.connections.client_memory import ClientMemory
+from fastkv.server.monitoring.stall_monitor import StallMonitor
+from fastkv.server.process.cpu_pressure import CpuPressure
 from fastkv.server.ticker import Ticker
-from fastkv.storage.archive import LogArchive
+from fastkv.storage.backup.archive import LogArchive
 from fastkv.storage.wal.wal import Wal
 
 CPU_SAMPLE_ITERATIONS: Final = 128

@@ -19,11 +19,11 @@ from fastkv.config import NodeConfig
 from fastkv.config.parsers import Rule
 from fastkv.errors import NoSpace
 from fastkv.node import NodeState, NodeStatus
-from fastkv.service.command_request import CommandReply, CommandRequest
-from fastkv.service.key_value import KeyValueService
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.redis_commands import RedisCommands
-from fastkv.service.results import Failure
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.requests.command_request import CommandReply, CommandRequest
+from fastkv.service.requests.key_value import KeyValueService
+from fastkv.service.requests.redis_commands import RedisCommands
+from fastkv.service.requests.results import Failure
 
 Deliver = Callable[[int, dict[str, Any]], None]
 SIZE = Rule(int, "A quota.", unit="bytes", maximum=MAX_QUOTA_BYTES)

@@ -23,32 +23,32 @@ from fastkv.model.capabilities import Capabilities
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node, NodeState, NodeStatus
 from fastkv.node.cluster.admin import AdminCallback
-from fastkv.service.access_upgrade import AccessUpgrade
-from fastkv.service.audit_log import audited
-from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
-from fastkv.service.backup_reports import BackupReports
-from fastkv.service.catch_up import CatchUp
+from fastkv.service.access.access_upgrade import AccessUpgrade
+from fastkv.service.access.audit_log import audited
+from fastkv.service.access.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
+from fastkv.service.access.logins import Logins, is_login
+from fastkv.service.access.principal import Caller
+from fastkv.service.access.rate_limits import RateLimiterRegistry
+from fastkv.service.cluster.held_messages import HeldMessages
+from fastkv.service.cluster.message_gaps import MessageGaps
+from fastkv.service.cluster.peer_requests import Links, PeerRequests
+from fastkv.service.cluster.sites import LOCAL_ACTIONS, SiteService
 from fastkv.service.cross_shard.access import Forwarder
 from fastkv.service.cross_shard.service import CrossShardService
 from fastkv.service.diagnostics import reports
-from fastkv.service.encoded import EncodedService
-from fastkv.service.held_messages import HeldMessages
-from fastkv.service.key_value import KeyValueService
 from fastkv.service.listeners import ServiceListeners
-from fastkv.service.logins import Logins, is_login
 from fastkv.service.maintenance import Defragment, Maintenance
-from fastkv.service.message_gaps import MessageGaps
-from fastkv.service.peer_requests import Links, PeerRequests
-from fastkv.service.principal import Caller
-from fastkv.service.rate_limits import RateLimiterRegistry
-from fastkv.service.redis_commands import RedisCommands
-from fastkv.service.scans import ScanService
+from fastkv.service.reports.backup_reports import BackupReports
+from fastkv.service.reports.status_reports import StatusReports, StatusSources
+from fastkv.service.requests.catch_up import CatchUp
+from fastkv.service.requests.encoded import EncodedService
+from fastkv.service.requests.key_value import KeyValueService
+from fastkv.service.requests.redis_commands import RedisCommands
+from fastkv.service.requests.scans import ScanService
+from fastkv.service.requests.work_queue import WorkQueue
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.service import ShardService
-from fastkv.service.sites import LOCAL_ACTIONS, SiteService
-from fastkv.service.status_reports import StatusReports, StatusSources
-from fastkv.service.trial import Trial
-from fastkv.service.work_queue import WorkQueue
+from fastkv.service.shards.trial import Trial
 from fastkv.wire.peer import encode_publish
 from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
 

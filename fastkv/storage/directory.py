@@ -3,10 +3,10 @@
 ```
 LOCK            locked (flock) while a process uses the directory; contains the process ID, for error messages
 identity.json   the owner of the data: see `identity`
-last_backup     when a backup of the cluster was last reported: see `service.backup_reports`
+last_backup     when a backup of the cluster was last reported: see `service.reports.backup_reports`
 last_corruption  empty; its time is when the store was last found corrupt: see `offline.self_repair`
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
-shard_trial.json  the requests that a first split would break: see `server.trial_recorder`
+shard_trial.json  the requests that a first split would break: see `server.connections.trial_recorder`
 rejoin          a marker: the next start empties the directory; see `offline.rejoin`
 reverted/       a marker: the next start moves the data into it; see `offline.reverted`
 secured         a marker: the node has run with `auth.enabled`; see `server.secured_data`

@@ -1,13 +1,13 @@
 """The peer frames that carry Redis commands to the leader, and their outcomes back.
 
-`_core/redis/requests.pyx` defines the encoding of requests and outcomes.
+`_core/redis/encoding/requests.pyx` defines the encoding of requests and outcomes.
 """
 
 import struct
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.redis.requests import Unexecuted, count_requests, decode_list, encode_list
+from fastkv._core.redis.encoding.requests import Unexecuted, count_requests, decode_list, encode_list
 
 EXECUTE_HEADER = struct.Struct("<QQQII?")
 OUTCOME_HEADER = struct.Struct("<QQIII")

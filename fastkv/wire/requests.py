@@ -1,4 +1,4 @@
-"""The typed form of every request, and its encoding. `service/key_value.py` executes these requests.
+"""The typed form of every request, and its encoding. `service/requests/key_value.py` executes these requests.
 
 A request has the same form on its own and as a step of a transaction. `db` is its database: None means that of the
 enclosing transaction or, without one, database 0. An empty `end` means no upper bound.

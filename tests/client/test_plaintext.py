@@ -19,11 +19,11 @@ from fastkv.errors import FastKVError, Unauthenticated
 from fastkv.import_export.redis.resp_client import RespClient
 from fastkv.loadgen import runner
 from fastkv.model.shard_map import Endpoints, Shard
-from fastkv.server.shard_forwarder import ShardForwarder
-from fastkv.server.shard_link import ShardLink
+from fastkv.server.links.shard_forwarder import ShardForwarder
+from fastkv.server.links.shard_link import ShardLink
+from fastkv.service.access.principal import Caller
 from fastkv.service.cross_shard.access import Frame
 from fastkv.service.cross_shard.identity import Identity
-from fastkv.service.principal import Caller
 from fastkv.wire.shards import Ask
 from tests.framework.clients import ADMIN
 from tests.framework.security import running_secure_cluster

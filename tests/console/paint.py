@@ -9,7 +9,7 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from fastkv.api.http.console import FILES
+from fastkv.api.http.browser.console import FILES
 from tests.console.browser import Browser
 from tests.framework.cluster import Node, eventually, running_cluster
 

@@ -4,9 +4,9 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.state.apply import Table
-from fastkv.service.key_value import KeyValueService
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.results import Failure
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.requests.key_value import KeyValueService
+from fastkv.service.requests.results import Failure
 from fastkv.wire.requests import Get, GrantLease, RevokeLease, Txn
 from tests.core.ingress_harness import new_ingress
 

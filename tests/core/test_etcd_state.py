@@ -6,7 +6,7 @@ from fastkv._core.codes import MAX_KEYS_PER_ENTRY, CompareTarget, Opcode, Relati
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.state.apply import Table
-from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.service.access.principal import UNRESTRICTED, Caller
 from fastkv.wire.requests import (
     MAX_LEASE_ID,
     Compare,

@@ -9,7 +9,8 @@ import redis
 from fastkv._core.codes import Opcode, Status
 from fastkv.api.etcd.schema import METHODS
 from fastkv.api.etcd.unimplemented import PATHS_BY_ROUTE
-from fastkv.api.http import console, routes
+from fastkv.api.http import routes
+from fastkv.api.http.browser import console
 from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.wire.shards import Ask
 from tests.framework.clients import login_of, raw_client, redis_client

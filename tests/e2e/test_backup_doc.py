@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.storage.archive import TIMES_FILE
-from fastkv.storage.archive_read import find_runs
+from fastkv.storage.backup.archive import TIMES_FILE
+from fastkv.storage.backup.archive_read import find_runs
 from tests.cli.in_process import run
 from tests.e2e.backup_helpers import SMALL_SEGMENTS, new_cluster
 from tests.e2e.shell import console_commands

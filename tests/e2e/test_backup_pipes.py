@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import fastkv
-from fastkv.storage.backup_format import TRAILER_BYTES
+from fastkv.storage.backup.backup_format import TRAILER_BYTES
 from tests.client.client_only import MISSING, ClientOnly
 from tests.e2e.backup_helpers import new_cluster
 from tests.e2e.redis_collections import contents, fill, raw_redis

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 import fastkv
-from fastkv.storage.backup_file import verify_backup
+from fastkv.storage.backup.backup_file import verify_backup
 from tests.client.client_only import COMMAND_PACKAGES, MISSING, ClientOnly
 from tests.framework.cluster import Cluster, running_cluster
 

@@ -10,7 +10,7 @@ import redis
 from fastkv._core.codes import Kind, Opcode
 from fastkv.codec.commands import encode_command
 from fastkv.import_export.follow.deadlines import held, held_field
-from fastkv.service.authentication import hash_token
+from fastkv.service.access.authentication import hash_token
 from fastkv.storage.time_lag import read_lag
 from fastkv.wire.transactions import ABSOLUTE_FLAG, TTL_FLAG
 from tests.cli.in_process import run

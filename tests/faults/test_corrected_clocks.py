@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from fastkv.net.certificates import CertificateFiles, Certificates
-from fastkv.storage.archive import TIMES_FILE
+from fastkv.storage.backup.archive import TIMES_FILE
 from tests.e2e.backup_helpers import new_cluster
 from tests.faults.clocks import COMPILER, Clocks, compile_shim
 from tests.framework.clients import binary_client, redis_client

@@ -24,7 +24,7 @@ from fastkv.config.logging_setup import ConsoleFormatter, NodeContext
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.server import builder
 from fastkv.server.builder import boot_time_ns
-from fastkv.server.client_memory import ClientMemory
+from fastkv.server.connections.client_memory import ClientMemory
 from fastkv.server.runtime import EXIT_BROKEN, Runtime
 from fastkv.storage.directory import DataDirectory
 from tests.framework.cluster import Cluster, Node

@@ -8,7 +8,7 @@ from typing import Any
 from fastkv.chaos.local.polling import eventually
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
-from fastkv.service.authentication import hash_token
+from fastkv.service.access.authentication import hash_token
 from tests.framework.clients import ADMIN, ANONYMOUS, Login, binary_client, certificates, tls_context
 from tests.framework.cluster import Cluster, Node
 

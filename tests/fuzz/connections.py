@@ -14,7 +14,7 @@ from fastkv._core.grpc.kv_requests import Method
 from fastkv.api.etcd.errors import error_of
 from fastkv.api.etcd.kv import PROBLEMS
 from fastkv.api.etcd.schema import pb
-from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.access.principal import UNRESTRICTED
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.etcd.raw import framed
 from tests.core.tcp import FRAME_LIMIT, ObservedConnection, Server, run

@@ -36,11 +36,11 @@ from fastkv.api.etcd.json_codec import WINDOW_CHARS, encode_message, read_messag
 from fastkv.api.etcd.schema import pb
 from fastkv.api.http import params
 from fastkv.api.http.body_parser import parse_json
-from fastkv.api.http.logged_target import logged_target
-from fastkv.api.http.parser import BodyBudget, RequestParser
+from fastkv.api.http.connection.logged_target import logged_target
+from fastkv.api.http.connection.parser import BodyBudget, RequestParser
+from fastkv.api.http.keys.scan import Range, decode_cursor
+from fastkv.api.http.keys.txn_json import parse as parse_transaction
 from fastkv.api.http.responses import HttpError
-from fastkv.api.http.scan import Range, decode_cursor
-from fastkv.api.http.txn_json import parse as parse_transaction
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
@@ -59,12 +59,12 @@ from fastkv.kv.store import StoreMeta
 from fastkv.model.shard_map import Endpoints, Shard, ShardRecord, Split
 from fastkv.offline import backup_files
 from fastkv.raft import Member, Membership, Message, messages
-from fastkv.service.authentication import split_credentials
-from fastkv.service.scan_forwarding import split_cursor, tag_cursor
-from fastkv.storage.backup_format import Backup, encode_trailer, read_backup
+from fastkv.service.access.authentication import split_credentials
+from fastkv.service.requests.scan_forwarding import split_cursor, tag_cursor
+from fastkv.storage.backup.backup_format import Backup, encode_trailer, read_backup
+from fastkv.storage.backup.portable_backup import read_content, read_exactly
 from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta, encode_meta
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
-from fastkv.storage.portable_backup import read_content, read_exactly
 from fastkv.storage.wal import format as wal
 from fastkv.wire import backup, client, counter, http, message_gaps, peer, peer_requests, shards, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest

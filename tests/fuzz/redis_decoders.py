@@ -13,11 +13,11 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.collections.collection import MemoryPages
 from fastkv._core.redis.collections.tree_node import CorruptCollection
-from fastkv._core.redis.command_table import COMMANDS
+from fastkv._core.redis.declarations.command_table import COMMANDS
+from fastkv._core.redis.encoding.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter
 from fastkv._core.redis.leader.executor import Job
-from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
 from fastkv._core.state.apply import CorruptEntry
 from fastkv._core.state.changes.watch_index import WatchGroup
 from fastkv.import_export.database_choice import DatabaseChoice
@@ -29,7 +29,7 @@ from fastkv.import_export.redis.sync_stream import SyncStream
 from fastkv.rdb.checksum import crc64
 from fastkv.rdb.documents import cbor_as_json
 from fastkv.rdb.values import INVALID_DATA
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from fastkv.storage.history_segment import decode_segment, encode_header
 from fastkv.wire import commands, watches
 from fastkv.wire.resp import InvalidResp, RespReader, encode_command

@@ -9,8 +9,8 @@ from fastkv.model.shard_map import ALL_SLOTS, Shard, ShardRecord, parse_slots
 from fastkv.offline.backup_files import Received
 from fastkv.offline.backup_sets import MANIFEST, SetWriter
 from fastkv.offline.destinations import Directory
-from fastkv.storage.backup_contents import Contents
-from fastkv.storage.lineage import Lineage
+from fastkv.storage.backup.backup_contents import Contents
+from fastkv.storage.backup.lineage import Lineage
 
 
 def contents(name: str, slots: str, deployment: str = "ours") -> Contents:

@@ -19,8 +19,8 @@ from fastkv.offline.check import check
 from fastkv.offline.pipe import Pipe
 from fastkv.offline.restore import RestorePlan, RestoreTarget, restore
 from fastkv.raft import Member, Membership
-from fastkv.storage.archive import TIMES_FILE
-from fastkv.storage.archive_read import ArchivedLog, find_runs
+from fastkv.storage.backup.archive import TIMES_FILE
+from fastkv.storage.backup.archive_read import ArchivedLog, find_runs
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.wal.recovery import find_segments
 from fastkv.storage.wal.wal import Wal

@@ -1,8 +1,8 @@
 """Selecting the backups to remove."""
 
 from fastkv.offline.retention import Stored, select_expired
-from fastkv.storage.backup_contents import Contents
-from fastkv.storage.lineage import Lineage
+from fastkv.storage.backup.backup_contents import Contents
+from fastkv.storage.backup.lineage import Lineage
 
 
 def stored(name: str, revision: int, clusters: str = "a", **kind: bool) -> Stored:

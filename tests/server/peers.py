@@ -9,7 +9,7 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.net.resolver import Resolver
 from fastkv.raft.messages import HEARTBEAT, Message
-from fastkv.server.peer_link import PeerLinks
+from fastkv.server.links.peer_link import PeerLinks
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, Hello, HelloReply, decode_hello, encode_hello_reply
 from fastkv.wire.peer import encode_message

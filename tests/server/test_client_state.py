@@ -24,7 +24,7 @@ from fastkv.api.binary.server import BinaryServer
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.api.etcd.server import WAITING_METHODS
 from fastkv.api.etcd.watch import WatchStream
-from fastkv.api.http.protocol import HttpProtocol
+from fastkv.api.http.connection.protocol import HttpProtocol
 from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.api.redis.messaging.subscriber import Subscriber

@@ -6,9 +6,9 @@ from typing import Any
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import AuthDocument, apply_change
-from fastkv.service.authentication import Authenticator, hash_password
-from fastkv.service.logins import Logins
-from fastkv.service.rate_limits import RateLimiterRegistry
+from fastkv.service.access.authentication import Authenticator, hash_password
+from fastkv.service.access.logins import Logins
+from fastkv.service.access.rate_limits import RateLimiterRegistry
 
 PASSWORD = "geheim: ü"
 HASH = hash_password(PASSWORD)

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import PRIVATE_DB, Consistency, Status
-from fastkv.service.key_value import KeyValueService
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.results import Failure
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.requests.key_value import KeyValueService
+from fastkv.service.requests.results import Failure
 from fastkv.wire.requests import Range, Watch
 from tests.framework.in_process import running_node
 

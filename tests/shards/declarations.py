@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from fastkv.api.http import routes
-from fastkv.api.http.cluster import ENDPOINTS
+from fastkv.api.http.admin.cluster import ENDPOINTS
 from fastkv.cli import cli
 from fastkv.cli.scope import declaration_of
 from fastkv.codec import Opcode

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.local.ports import free_ports
-from fastkv.storage.archive_read import ArchivedLog, find_runs
+from fastkv.storage.backup.archive_read import ArchivedLog, find_runs
 from tests.fixtures import checkouts
 from tests.framework.clients import binary_client, cli_environment
 from tests.framework.cluster import eventually

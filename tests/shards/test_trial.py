@@ -11,8 +11,8 @@ import pytest
 import redis
 
 from fastkv.chaos.local.ports import HOST
-from fastkv.server.trial_recorder import TRIAL_FILE
-from fastkv.service.trial import Finding
+from fastkv.server.connections.trial_recorder import TRIAL_FILE
+from fastkv.service.shards.trial import Finding
 from tests.framework.clients import TIMEOUT_S, binary_client, cli_environment, raw_client, redis_client, subscribed
 from tests.framework.cluster import eventually
 from tests.shards.deployment import HIGH, cluster_port, states

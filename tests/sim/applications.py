@@ -14,7 +14,7 @@ from hiredis import PushNotification, ReplyError
 
 from fastkv._core.frontend.acl import Grants
 from fastkv.kv.auth import parse_key_range
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from tests.sim.connection import Connection
 from tests.sim.events import MS
 from tests.sim.final_checks import members

@@ -13,11 +13,11 @@ from unittest import mock
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.redis.encoding.requests import ClientFlag, Unexecuted
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.leader.executor import Job
 from fastkv._core.redis.leader.overlay import Overlay
 from fastkv._core.redis.leader.pop_copies import RECOVER, RELEASE
-from fastkv._core.redis.requests import ClientFlag, Unexecuted
 from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.tracker import Tracker
 from fastkv.api.redis.replies import NO_REPLY

@@ -18,7 +18,7 @@ from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.server.listeners import create_listeners
 from fastkv.service.listeners import ServiceListeners
 from fastkv.service.node_service import NodeService
-from fastkv.service.status_reports import StatusSources
+from fastkv.service.reports.status_reports import StatusSources
 from fastkv.version import PROTOCOL_VERSION
 from tests.node.listeners import ALONE
 from tests.sim.events import MS

@@ -17,7 +17,7 @@ from fastkv.model.sites import timeline_of
 from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
-from fastkv.server.busy_signal import BUSY_FRAME
+from fastkv.server.links.busy_signal import BUSY_FRAME
 from fastkv.server.listeners import create_channels
 from fastkv.server.ticker import Ticker
 from tests.sim.builder import build_node, build_redis_server

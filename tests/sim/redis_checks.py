@@ -16,7 +16,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Kind, Status
-from fastkv._core.redis.requests import Unexecuted, encode_list
+from fastkv._core.redis.encoding.requests import Unexecuted, encode_list
 from fastkv.node.redis.command_leader import SILENT_TIMEOUTS
 from tests.reference.effects import EXPIRE, PRIVATE, Outcome, decode_effects
 from tests.reference.state_machine import State

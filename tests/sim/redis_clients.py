@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.requests import ClientFlag, CommandBatch
+from fastkv._core.redis.encoding.requests import ClientFlag, CommandBatch
 from fastkv.node.redis.pending_commands import BlockedCommand, PendingCommands
 from tests.reference.effects import HEADER, decode_effects
 from tests.sim.events import MS

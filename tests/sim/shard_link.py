@@ -4,7 +4,7 @@ import asyncio
 
 from fastkv._core.codes import Status
 from fastkv.errors import Unavailable, error_for
-from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.access.principal import UNRESTRICTED
 from tests.sim.events import MS
 
 

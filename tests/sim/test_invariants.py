@@ -7,7 +7,7 @@ import pytest
 
 from fastkv._core.codes import Kind, Opcode
 from fastkv._core.log.command import encode_command
-from fastkv._core.redis.requests import ClientFlag, CommandBatch
+from fastkv._core.redis.encoding.requests import ClientFlag, CommandBatch
 from fastkv.kv.checkpointer import Checkpointer
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.redis.command_leader import CommandLeader

@@ -6,7 +6,7 @@ from fastkv._core.codes import Kind, LeaseOp, Opcode, Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
 from fastkv.kv.auth import parse_key_range
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from fastkv.wire.transactions import encode_lease_argument
 from tests.seeds import seeds
 from tests.sim.clients import NOT_DONE

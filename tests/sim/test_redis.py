@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import Kind, Status
-from fastkv._core.redis.requests import Unexecuted
+from fastkv._core.redis.encoding.requests import Unexecuted
 from tests.marks import expect_mark
 from tests.reference.effects import EXPIRE, PRIVATE, decode_effects
 from tests.seeds import seeds

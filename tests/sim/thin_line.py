@@ -8,7 +8,7 @@ from typing import Any
 
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv.server.peer_link import is_urgent
+from fastkv.server.links.peer_link import is_urgent
 from tests.sim.events import MS, Events
 from tests.sim.final_checks import check_states, replayed
 from tests.sim.loop import deterministic

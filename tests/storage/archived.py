@@ -6,8 +6,8 @@ from pathlib import Path
 
 from fastkv.chaos.local.polling import eventually
 from fastkv.model.raft_log_types import HardState
-from fastkv.storage.archive import LogArchive
-from fastkv.storage.archive_read import find_runs
+from fastkv.storage.backup.archive import LogArchive
+from fastkv.storage.backup.archive_read import find_runs
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, fill, opened, write
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.backup_file import BackupWriter
-from fastkv.storage.backup_format import Backup, StreamInfo
-from fastkv.storage.portable_backup import PortableBackupWriter
+from fastkv.storage.backup.backup_file import BackupWriter
+from fastkv.storage.backup.backup_format import Backup, StreamInfo
+from fastkv.storage.backup.portable_backup import PortableBackupWriter
 from tests.storage.snapshots import numbered
 
 MADE_AT = "2026-11-27T19:30:00Z"

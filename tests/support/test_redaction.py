@@ -16,9 +16,9 @@ from fastkv.config import load_config
 from fastkv.config.logging_setup import ConsoleFormatter, JsonFormatter, NodeContext
 from fastkv.errors import ConfigError
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
-from fastkv.service.audit_log import audited
-from fastkv.service.authentication import read_first_line
-from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.access.audit_log import audited
+from fastkv.service.access.authentication import read_first_line
+from fastkv.service.access.principal import UNRESTRICTED
 from fastkv.support.redaction import redact
 from tests.cli.in_process import run
 
@@ -148,7 +148,7 @@ def test_log_lines_and_tracebacks(formatter: type[ConsoleFormatter | JsonFormatt
 EXPORT_A_SPAN = """
 from fastkv.config import LoggingSettings
 from fastkv.config.logging_setup import setup_logging
-from fastkv.server.tracing import otlp_provider
+from fastkv.server.monitoring.tracing import otlp_provider
 setup_logging(LoggingSettings(level="debug"), "node-1")
 provider = otlp_provider("node-1", "test")
 provider.get_tracer("test").start_span("test").end()

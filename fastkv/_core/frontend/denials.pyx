@@ -3,7 +3,7 @@
 A message is one line of UTF-8 with a bounded length, and is built only after a request was denied. It depends only on
 the caller and the request, never on the state, so it cannot reveal the owner or the keys of another user's lease.
 
-`caller` is a `service.principal.Caller`.
+`caller` is a `service.access.principal.Caller`.
 """
 
 from libc.stdint cimport UINT32_MAX, uint8_t

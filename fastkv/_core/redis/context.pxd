@@ -6,10 +6,10 @@ from libc.stdint cimport int64_t, uint16_t, uint64_t, uint8_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.acl cimport Grants
 from fastkv._core.internal_key cimport Key, KeyBuffer
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.connection.activity cimport Activity
-from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.workspace cimport Value, Workspace
+from fastkv._core.redis.encoding.reply cimport Reply
+from fastkv._core.redis.staging.workspace cimport Value, Workspace
 
 
 cpdef enum CommandTrait:

@@ -2,8 +2,8 @@ from enum import IntEnum
 from struct import Struct
 from typing import final
 
-from fastkv._core.redis.argument_list import Arguments
-from fastkv._core.redis.key_specs import KeyRange
+from fastkv._core.redis.declarations.key_specs import KeyRange
+from fastkv._core.redis.encoding.argument_list import Arguments
 
 DENIAL: Struct
 

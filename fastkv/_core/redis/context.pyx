@@ -10,18 +10,18 @@ from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport is_collection
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.changes cimport Change, PARTIAL
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.staging.changes cimport Change, PARTIAL
 from fastkv._core.redis.connection.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
-from fastkv._core.redis.declared_slot cimport declared_slot
-from fastkv._core.redis.slices cimport borrow, empty, is_option, nothing
-from fastkv._core.redis.workspace cimport Value, id_of
+from fastkv._core.redis.declarations.declared_slot cimport declared_slot
+from fastkv._core.redis.encoding.slices cimport borrow, empty, is_option, nothing
+from fastkv._core.redis.staging.workspace cimport Value, id_of
 from fastkv._core.state.shards.slots cimport NO_SLOT, UNCHECKED, hash_slot, join_slots
 
 import struct
 
 from fastkv._core.redis.errors import CROSS_SLOT, WRONG_TYPE, Abort, ReplyError, over_limit
-from fastkv._core.redis.key_specs import ONE_KEY, CountedKeys
+from fastkv._core.redis.declarations.key_specs import ONE_KEY, CountedKeys
 from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:

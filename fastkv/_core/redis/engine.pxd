@@ -4,13 +4,13 @@ cimport cython
 from libc.stdint cimport uint8_t
 
 from fastkv._core.cursor cimport Cursor
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Command, Context
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
 from fastkv._core.redis.leader.pop_copies cimport PopCopies
-from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.requests cimport Client
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.encoding.reply cimport Reply
+from fastkv._core.redis.encoding.requests cimport Client
+from fastkv._core.redis.staging.workspace cimport Workspace
 
 
 cdef enum:

@@ -11,21 +11,21 @@ from fastkv._core.frontend.acl cimport Grants, decode_grants, look_up_grants
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.record cimport record_type, record_value
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.changes cimport Change, key_of
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.staging.changes cimport Change, key_of
 from fastkv._core.redis.collections.collection cimport MAX_LIKELY_PAGES, likely_pages
-from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.declarations.command_table cimport find_command
 from fastkv._core.redis.connection.activity cimport SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
 from fastkv._core.redis.leader.pop_copies cimport PopCopies
-from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.requests cimport (
+from fastkv._core.redis.encoding.reply cimport Reply
+from fastkv._core.redis.encoding.requests cimport (
     Client, KEPT, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, SKIPPED, TRACKED, TRACKS_READS,
     WOULD_BLOCK, borrow_arguments, encode_status, label_of, peek_argument, read_count, read_kind, skip_request,
 )
-from fastkv._core.redis.slices cimport are_equal, borrow, skip
-from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, skip
+from fastkv._core.redis.staging.workspace cimport DELETE_EXPIRED, Value, Workspace
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES
 from fastkv._core.state.effects cimport write_footprint
 from fastkv._core.state.keyspace cimport Keyspace

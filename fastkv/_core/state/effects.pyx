@@ -12,7 +12,7 @@ The leader appends the entry directly after those on which the commands ran, so 
 9). Applying an entry needs no knowledge of commands or pages.
 
 Each command, transaction or script that changes keys gets its own revision. The private records follow at the end, once
-for the whole entry. `_core/redis/requests.pyx` defines the outcomes.
+for the whole entry. `_core/redis/encoding/requests.pyx` defines the outcomes.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t

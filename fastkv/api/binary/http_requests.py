@@ -1,4 +1,4 @@
-"""The HTTP requests that nodes of other shards forward to this one (`api/http/forwarding.py`).
+"""The HTTP requests that nodes of other shards forward to this one (`api/http/shards/forwarding.py`).
 
 Each runs in its ordinary handler, as the connection's caller. So it can do nothing that this caller could not do on the
 HTTP port.
@@ -12,7 +12,7 @@ from typing import Any
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv.api.http import HttpServer
-from fastkv.api.http.parser import RequestParsed
+from fastkv.api.http.connection.parser import RequestParsed
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import HttpError, split_response
 from fastkv.wire.http import WATCH_HTTP, HttpPart, HttpRequest, Next, decode_cancel

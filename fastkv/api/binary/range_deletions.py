@@ -10,13 +10,13 @@ from collections.abc import Callable
 
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
 from fastkv._core.log.command import decode_command
+from fastkv.service.access.principal import Caller
 from fastkv.service.cross_shard.access import IdempotencyKey
 from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.cross_shard.service import CrossShardService
-from fastkv.service.encoded import EncodedService
-from fastkv.service.principal import Caller
-from fastkv.service.results import WriteResult
+from fastkv.service.requests.encoded import EncodedService
+from fastkv.service.requests.results import WriteResult
 from fastkv.service.shards.topology import Spawn
 from fastkv.wire.client import IS_IDEMPOTENCY_KEY, client_key
 from fastkv.wire.requests import DeleteRange

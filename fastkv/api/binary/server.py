@@ -34,10 +34,10 @@ from fastkv.net.tls import NodeTls
 from fastkv.node import NodeState
 from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.peers import Peers
-from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
+from fastkv.service.access.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
+from fastkv.service.access.principal import UNRESTRICTED, Caller
 from fastkv.service.cross_shard.identity import VOUCHED, Identity
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.storage.directory import DataDirectory
 from fastkv.wire.client import (
     CLIENT_ROLE,

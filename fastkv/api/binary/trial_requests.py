@@ -4,7 +4,7 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.log.command import decode_command
 from fastkv.net.peer_address import format_address
-from fastkv.service.trial import Finding, Trial, describe_client
+from fastkv.service.shards.trial import Finding, Trial, describe_client
 from fastkv.wire.client import PINNED_CLIENT_ID, RESERVE_CLIENT_ID, ROUTING_CLIENT_ID, decode_scan_request
 from fastkv.wire.watches import decode_watch
 

@@ -8,7 +8,7 @@ from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.memory_costs import watch_bytes
 from fastkv.node.requests.watches import WatchFilter
-from fastkv.service.encoded import EncodedService
+from fastkv.service.requests.encoded import EncodedService
 from fastkv.wire.watches import MORE_PARTS, PART_BYTES, accepts_parts, decode_watch
 
 _HAVE_REVISIONS = frozenset({Status.OK, Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})

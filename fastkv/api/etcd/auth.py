@@ -12,10 +12,10 @@ from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_operator, network_of
-from fastkv.service import logins
-from fastkv.service.authentication import RETRYABLE_FAILURES, AuthCallback
+from fastkv.service.access import logins
+from fastkv.service.access.authentication import RETRYABLE_FAILURES, AuthCallback
+from fastkv.service.access.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.wire.credentials import encode_plain
 
 NOT_ENABLED = errors.Error(Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled")

@@ -7,8 +7,8 @@ from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Endpoint
 from fastkv._core.state.apply import Table
 from fastkv.api.etcd.schema import METHODS
-from fastkv.service.key_value import KeyValueService
-from fastkv.service.results import Failure, WriteResult
+from fastkv.service.requests.key_value import KeyValueService
+from fastkv.service.requests.results import Failure, WriteResult
 
 RETRY_S = 0.1
 MAX_HELD_MESSAGES = 4096

@@ -14,15 +14,15 @@ from fastkv.api.etcd.json_call import HTTP_STATUSES, JsonCall, error_body
 from fastkv.api.etcd.metrics import UNCOUNTED
 from fastkv.api.etcd.schema import METHODS, Method
 from fastkv.api.etcd.websocket import WebSocket, wants_websocket
-from fastkv.api.http.auth import AUTH_CHALLENGE
-from fastkv.api.http.protocol import HttpProtocol
+from fastkv.api.http.connection.auth import AUTH_CHALLENGE
+from fastkv.api.http.connection.protocol import HttpProtocol
+from fastkv.api.http.connection.server import HttpServer
 from fastkv.api.http.request import SERIAL_OP, Request
 from fastkv.api.http.responses import METRICS, HttpError
 from fastkv.api.http.routes import reject_cross_origin
-from fastkv.api.http.server import HttpServer
 from fastkv.api.receive_budget import ReceiveBudget
-from fastkv.service.authentication import RETRYABLE_FAILURES
-from fastkv.service.principal import ANONYMOUS, Caller
+from fastkv.service.access.authentication import RETRYABLE_FAILURES
+from fastkv.service.access.principal import ANONYMOUS, Caller
 
 PREFIXES = (b"/v3/", b"/v3beta/")
 ROUTES = {method.route: method for method in METHODS.values() if method.route}

@@ -10,7 +10,7 @@ from fastkv.api.etcd.schema import pb
 from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.range_reads import RangeReader, Steps
-from fastkv.service.results import Failure
+from fastkv.service.requests.results import Failure
 
 
 def handlers(context: Context) -> dict[str, Handler]:

@@ -16,7 +16,7 @@ from fastkv.api.etcd.schema import Method, deep_messages
 from fastkv.api.etcd.websocket import WebSocket
 from fastkv.api.http.responses import JSON, json_body
 from fastkv.api.memory_costs import REQUEST_BYTES
-from fastkv.service.slices import is_over
+from fastkv.service.requests.slices import is_over
 
 SLICE_BYTES = 256 << 10
 """How much a call sends before it waits for the connection. With more unsent, it dispatches no further request."""

@@ -12,7 +12,7 @@ from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.ranges import serve_range
 from fastkv.api.etcd.schema import deep_messages, pb
-from fastkv.service.results import Failure, WriteResult
+from fastkv.service.requests.results import Failure, WriteResult
 
 PROBLEMS = {
     Problem.MALFORMED: Error(Code.INTERNAL, "grpc: error unmarshalling request: invalid protobuf encoding"),

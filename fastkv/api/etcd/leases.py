@@ -14,8 +14,8 @@ from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked, has_status
 from fastkv.api.etcd.schema import pb
 from fastkv.api.memory_costs import REQUEST_BYTES, STRING_BYTES
-from fastkv.service.results import Leases, LeaseWithKeys
-from fastkv.service.slices import map_in_chunks
+from fastkv.service.requests.results import Leases, LeaseWithKeys
+from fastkv.service.requests.slices import map_in_chunks
 from fastkv.wire.requests import LONGEST_TTL_MS, GrantLease, KeepLeaseAlive, RevokeLease
 
 MIN_TTL_S = 2

@@ -11,7 +11,7 @@ from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked, has_status, resolve
 from fastkv.api.etcd.schema import pb
 from fastkv.api.etcd.wait_queue import LEASE_NOT_FOUND, Entry, WaitQueue, checked_key, created_at, lease_or_default
-from fastkv.service.results import Event, TxnResult
+from fastkv.service.requests.results import Event, TxnResult
 from fastkv.wire.requests import Delete, Expiry, Put, Txn, Watch
 
 SESSION_EXPIRED = Error(Code.UNKNOWN, "mutex: session is expired")

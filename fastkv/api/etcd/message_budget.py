@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import Callable
 
-from fastkv.api.http.protocol import PROGRESS_BYTES, Server, State
-from fastkv.api.http.server import TIME_LIMITS_S
+from fastkv.api.http.connection.protocol import PROGRESS_BYTES, Server, State
+from fastkv.api.http.connection.server import TIME_LIMITS_S
 from fastkv.api.receive_budget import LARGE_BYTES, Reservation
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv._core.grpc.call import Code, Handler
-from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Distribution
+from fastkv.service.reports.request_metrics import REQUEST_BOUNDS_S, Distribution
 
 READ_OPS = frozenset({"etcd_range"})
 WRITE_OPS = frozenset({"etcd_put", "etcd_delete_range", "etcd_txn", "etcd_lease_grant", "etcd_lease_revoke"})

@@ -10,7 +10,7 @@ from fastkv._core.grpc.call import Call, Code
 from fastkv._core.limits import Limit, refusal
 from fastkv.config.settings import Limits
 from fastkv.kv.range_reads import RangeReaders, Steps
-from fastkv.service.slices import is_over
+from fastkv.service.requests.slices import is_over
 
 log = logging.getLogger(__name__)
 

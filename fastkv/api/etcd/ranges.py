@@ -16,7 +16,7 @@ from fastkv.api.etcd.sorted_items import SortedItems
 from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.range_reads import CHUNK_KEYS, WHOLE_RECORDS, RangeReader, Steps
-from fastkv.service.results import Failure
+from fastkv.service.requests.results import Failure
 
 BUFFER_SHARE = 16
 """A response is streamed if it exceeds this fraction of `limits.etcd_range_bytes`."""

@@ -15,7 +15,7 @@ from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.memory_costs import TASK_BYTES
-from fastkv.service.results import Failure
+from fastkv.service.requests.results import Failure
 from fastkv.wire.client import node_key
 
 log = logging.getLogger(__name__)

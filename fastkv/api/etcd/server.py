@@ -46,8 +46,8 @@ from fastkv.errors import ConfigError
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.peer_address import network_of
 from fastkv.net.tls import NodeTls
+from fastkv.service.access.principal import ANONYMOUS, Caller
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import ANONYMOUS, Caller
 
 SERVICES = (
     auth,

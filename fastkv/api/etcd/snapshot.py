@@ -19,8 +19,8 @@ from fastkv.api.binary.backup_sender import STALLED_S
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
-from fastkv.service.results import Failure
-from fastkv.storage.backup_format import TRAILER_BYTES, describe_state, encode_trailer
+from fastkv.service.requests.results import Failure
+from fastkv.storage.backup.backup_format import TRAILER_BYTES, describe_state, encode_trailer
 from fastkv.storage.lmdb.backup_stream import LmdbStream
 
 log = logging.getLogger(__name__)

@@ -19,7 +19,7 @@ from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.ranges import check_range, select, serve_range
 from fastkv.api.etcd.schema import deep_messages, pb
-from fastkv.service.slices import pause
+from fastkv.service.requests.slices import pause
 
 log = logging.getLogger(__name__)
 

@@ -17,8 +17,8 @@ from fastkv._core.grpc.call import Code
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.retries import RETRY_DELAY_S, CallError, Requests, checked, has_status, resolve
 from fastkv.api.memory_costs import watch_bytes
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.results import Event, Events, Failure, Page, Record, WriteResult
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.requests.results import Event, Events, Failure, Page, Record, WriteResult
 from fastkv.wire.requests import Compare, Delete, Expiry, GrantLease, Put, Range, Txn, Watch
 
 log = logging.getLogger(__name__)

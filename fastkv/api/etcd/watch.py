@@ -24,7 +24,7 @@ from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
 from fastkv.api.memory_costs import REQUEST_BYTES, watch_bytes
 from fastkv.node.requests.watches import Watch, WatchFilter
-from fastkv.service.results import Failure
+from fastkv.service.requests.results import Failure
 
 TICK_S = 1.0
 """The interval of progress notifications."""

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, cast
 
 from fastkv.api.etcd.message_budget import MessageBudget
 from fastkv.api.etcd.schema import Method
-from fastkv.api.http.protocol import HttpProtocol, State
+from fastkv.api.http.connection.protocol import HttpProtocol, State
+from fastkv.api.http.connection.server import TIME_LIMITS_S
 from fastkv.api.http.request import LongLivedResponse, Request
 from fastkv.api.http.responses import HttpError
-from fastkv.api.http.server import TIME_LIMITS_S
 from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.api.receive_budget import LARGE_BYTES
-from fastkv.service.slices import is_over
+from fastkv.service.requests.slices import is_over
 
 if TYPE_CHECKING:
     from websockets.frames import Frame

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote
 
 from fastkv._core.frontend.rate_limit import RateLimiter
-from fastkv.api.http.allowed_hosts import AllowedHosts
-from fastkv.api.http.parser import RequestParsed
+from fastkv.api.http.connection.allowed_hosts import AllowedHosts
+from fastkv.api.http.connection.parser import RequestParsed
 from fastkv.api.http.responses import (
     EVENTS,
     JSON,
@@ -27,9 +27,9 @@ from fastkv.api.http.responses import (
 )
 from fastkv.api.memory_costs import REQUEST_BYTES, strings_bytes
 from fastkv.config import Limits
+from fastkv.service.access.principal import Caller, Guest
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import Caller, Guest
-from fastkv.service.request_metrics import RequestMetrics
+from fastkv.service.reports.request_metrics import RequestMetrics
 
 log = logging.getLogger(__name__)
 

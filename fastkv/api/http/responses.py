@@ -8,7 +8,7 @@ import orjson
 
 from fastkv._core.codes import Status
 from fastkv.errors import FastKVError, error_for
-from fastkv.service.results import Failure
+from fastkv.service.requests.results import Failure
 
 JSON: Final = b"application/json"
 NDJSON = b"application/x-ndjson"

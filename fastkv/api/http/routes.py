@@ -4,28 +4,21 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
-from fastkv.api.http import (
-    cluster,
+from fastkv.api.http.admin import cluster, diagnosis, members
+from fastkv.api.http.browser import (
     console,
     console_command,
     consumer_groups,
     delete_matching,
-    delete_range,
-    diagnosis,
     element_edits,
     elements,
-    kv,
-    leases,
-    members,
-    scan,
     tree,
-    txn,
-    watch,
 )
-from fastkv.api.http.auth import authenticate, require_permission
+from fastkv.api.http.connection.auth import authenticate, require_permission
+from fastkv.api.http.connection.queued import handle_in_turn
+from fastkv.api.http.connection.rate_limits import within_limits
+from fastkv.api.http.keys import delete_range, kv, leases, scan, txn, watch
 from fastkv.api.http.params import wants_redirect
-from fastkv.api.http.queued import handle_in_turn
-from fastkv.api.http.rate_limits import within_limits
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.wire.shard_scope import Scope

@@ -1,20 +1,22 @@
 """The Redis command descriptor, used by dispatch, MULTI, COMMAND and the metrics.
 
-Commands on keys come from the engine's table (`_core/redis/command_table.pyx`). To add a session command, write its
-handler, add a `Command` to `COMMANDS` in the same module, and add a test. COMMAND DOCS serves the handler's docstring,
-which has the form `USAGE: summary.` or `USAGE.` A handler that loops over its arguments must use `slices.in_chunks`.
+Commands on keys come from the engine's table (`_core/redis/declarations/command_table.pyx`). To add a session command,
+write its handler, add a `Command` to `COMMANDS` in the same module, and add a test. COMMAND DOCS serves the handler's
+docstring, which has the form `USAGE: summary.` or `USAGE.` A handler that loops over its arguments must use
+`slices.in_chunks`.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from fastkv._core.redis import command_table, commands
-from fastkv._core.redis.argument_list import Arguments
-from fastkv._core.redis.command_spec import CONTAINER, HELP_FLAGS, Spec, Subcommands
+from fastkv._core.redis import commands
 from fastkv._core.redis.commands import functions, introspection, stream_groups
 from fastkv._core.redis.context import Command as EngineCommand
 from fastkv._core.redis.context import CommandTrait
-from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
+from fastkv._core.redis.declarations import command_table
+from fastkv._core.redis.declarations.command_spec import CONTAINER, HELP_FLAGS, Spec, Subcommands
+from fastkv._core.redis.declarations.key_specs import NO_KEYS, KeyRange
+from fastkv._core.redis.encoding.argument_list import Arguments
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
 from fastkv.rdb.lost_keys import LOST_KEYS_OPTION

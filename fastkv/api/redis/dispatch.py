@@ -7,7 +7,6 @@ reply. The connection sends most commands to the engine itself, as far as `Sessi
 import time
 from collections.abc import Sequence
 
-from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.connection.activity import (
     MONITORED_ARGUMENT_BYTES,
     MONITORED_ARGUMENTS,
@@ -16,6 +15,7 @@ from fastkv._core.redis.connection.activity import (
     abbreviate,
 )
 from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.encoding.argument_list import Arguments
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find, help_command, subcommands_of
 from fastkv.api.redis.commands import (
     acl,
@@ -44,8 +44,8 @@ from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
 from fastkv.api.redis.topology import proxied
 from fastkv.api.redis.topology.planned_failover import redirect
-from fastkv.service.command_request import CommandRequest
-from fastkv.service.principal import ANONYMOUS
+from fastkv.service.access.principal import ANONYMOUS
+from fastkv.service.requests.command_request import CommandRequest
 
 TOPICS = {
     "cluster": (cluster,),

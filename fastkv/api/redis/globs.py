@@ -6,7 +6,7 @@ from fastkv._core.limits import Limit, refusal
 from fastkv._core.redis.helpers.glob import match_within
 from fastkv.api.redis.replies import CommandError
 from fastkv.config.settings import DEFAULT_PATTERN_STEPS
-from fastkv.service.slices import pause
+from fastkv.service.requests.slices import pause
 
 MIN_STEPS = 4096
 """A pattern gets at least this many for a message, however many patterns there are."""

@@ -9,7 +9,7 @@ from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.session import Session
-from fastkv.service.command_request import CommandReply, CommandRequest
+from fastkv.service.requests.command_request import CommandReply, CommandRequest
 
 NEVER_PAUSED = frozenset({"auth", "client", "cluster", "hello", "quit", "sentinel"})
 """Commands that even CLIENT PAUSE ALL does not hold, so that a client can connect and end the pause."""

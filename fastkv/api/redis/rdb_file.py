@@ -9,7 +9,7 @@ from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.commands.functions import SOURCE_PREFIX
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter, is_unportable_stream
-from fastkv._core.redis.workspace import Pages
+from fastkv._core.redis.staging.workspace import Pages
 from fastkv._core.state.leases import TIME_KEY, Leases, stored_offset_ms
 from fastkv._core.state.shards.shard_state import RECORD_KEY, ShardState
 from fastkv.rdb import FIELD_TTLS, SHARD_FIELD, SUMMARY_FIELD, UNPORTABLE

@@ -46,10 +46,10 @@ from fastkv.node.peers import Peers
 from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.redis.pop_recovery import PopRecovery
 from fastkv.rdb.target import parse_target
+from fastkv.service.access.principal import ANONYMOUS, Caller, Guest
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import ANONYMOUS, Caller, Guest
-from fastkv.service.request_metrics import OTHER, REDIS_ROWS
-from fastkv.service.slices import SMALL_STEPS, pause, release_in_slices
+from fastkv.service.reports.request_metrics import OTHER, REDIS_ROWS
+from fastkv.service.requests.slices import SMALL_STEPS, pause, release_in_slices
 from fastkv.wire.peer_requests import ClientCommand
 
 log = logging.getLogger(__name__)

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from fastkv._core.codes import Status
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import CommandError, EncodedReply
-from fastkv.service.command_request import CommandReply
-from fastkv.service.results import Failure
+from fastkv.service.requests.command_request import CommandReply
+from fastkv.service.requests.results import Failure
 
 
 async def call_service[T](begin: Callable[[Callable[[T | Failure], None]], None]) -> T:

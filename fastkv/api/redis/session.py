@@ -37,11 +37,11 @@ from fastkv.api.redis.watched_keys import WatchedKeys
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_operator, network_of
-from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
-from fastkv.service.command_request import CommandReply, CommandRequest
+from fastkv.service.access.authentication import USERS_NOT_LOADED, AuthCallback
+from fastkv.service.access.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.service.node_service import NodeService
-from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
-from fastkv.service.slices import run_in_slices
+from fastkv.service.requests.command_request import CommandReply, CommandRequest
+from fastkv.service.requests.slices import run_in_slices
 from fastkv.wire.peer_requests import DeliverMessages, PeerReply
 
 SessionHandler = Callable[["Session", Sequence[bytes]], Awaitable[Reply]]

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 
 from fastkv._core.limits import RequestLimits
-from fastkv._core.redis.requests import Watches
+from fastkv._core.redis.encoding.requests import Watches
 from fastkv.api.redis.limits import check_held
-from fastkv.service.slices import SMALL_STEPS, in_chunks, pause
+from fastkv.service.requests.slices import SMALL_STEPS, in_chunks, pause
 
 KEY_BYTES = 192
 """The memory for each key, besides its name."""

@@ -13,7 +13,7 @@ from fastkv.cli.local_cluster.plan import ClusterPlan, node_environment
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S
 from fastkv.cli.output import Exit
 from fastkv.cli.polling import async_polls
-from fastkv.server.signals import stop_signals
+from fastkv.server.process.signals import stop_signals
 from fastkv.support.nonblocking_stream import NonblockingStream
 
 STOP_DEADLINE_S = 15.0

@@ -9,10 +9,10 @@ from typing import Protocol
 
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.marks import mark
-from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.declarations.command_table import COMMANDS
+from fastkv._core.redis.encoding.requests import ClientFlag, tracked_commands
 from fastkv._core.redis.footprint import DbKey, Footprint
-from fastkv._core.redis.requests import ClientFlag, tracked_commands
 from fastkv._core.state.changes.changed_keys import ChangedKeys
 from fastkv.kv.state_machine import StateMachine
 

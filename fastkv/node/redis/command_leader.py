@@ -18,8 +18,8 @@ from fastkv._core.codes import Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.redis.connection.command_ingress import CommandIngress
+from fastkv._core.redis.encoding.requests import Unexecuted, split_outcomes
 from fastkv._core.redis.leader.executor import Executor, Job
-from fastkv._core.redis.requests import Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.cluster.gossip import Gossip

@@ -12,8 +12,8 @@ from typing import Final
 from fastkv._core.codes import Status
 from fastkv._core.marks import mark
 from fastkv._core.redis.connection.command_ingress import CommandIngress
+from fastkv._core.redis.encoding.requests import CommandBatch, Unexecuted, split_outcomes
 from fastkv._core.redis.leader.executor import Job
-from fastkv._core.redis.requests import CommandBatch, Unexecuted, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import Listeners, NodeParameters, Transport
 from fastkv.node.redis.change_feed import ChangeFeed, Listener

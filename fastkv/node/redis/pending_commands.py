@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from fastkv._core.redis.requests import CommandBatch
+from fastkv._core.redis.encoding.requests import CommandBatch
 from fastkv.node.requests.pending_batch import DONE, PendingBatch
 
 

@@ -15,6 +15,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.connection.pop_tickets import Releaser, TicketSets
+from fastkv._core.redis.encoding.requests import ENCODED_REPLY, CommandBatch, decode_list, encode_list
 from fastkv._core.redis.internal_commands import kept_pops
 from fastkv._core.redis.leader.pop_copies import (
     CANCEL,
@@ -25,7 +26,6 @@ from fastkv._core.redis.leader.pop_copies import (
     TICKET_SET,
     holder_of,
 )
-from fastkv._core.redis.requests import ENCODED_REPLY, CommandBatch, decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus

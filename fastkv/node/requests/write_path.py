@@ -20,7 +20,7 @@ from typing import Final
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
-from fastkv._core.redis.requests import Unexecuted
+from fastkv._core.redis.encoding.requests import Unexecuted
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.requests.auth_guard import OUTDATED_STAMP, AuthGuard

@@ -5,5 +5,5 @@
 * `coverage`: runs an action on shards until it has covered each slot, also while slots move
 * `deletion` and `scan`: the two actions
 
-`server/shard_forwarder.py` has the connections.
+`server/links/shard_forwarder.py` has the connections.
 """

@@ -9,8 +9,8 @@ from fastkv._core.log.command import encode_command
 from fastkv.errors import FastKVError, ProtocolError, Unavailable, error_for
 from fastkv.model.shard_map import Shard
 from fastkv.service.cross_shard.identity import Identity
-from fastkv.service.key_value import KeyValueService
-from fastkv.service.results import Failure, Page, WriteResult, decode_write
+from fastkv.service.requests.key_value import KeyValueService
+from fastkv.service.requests.results import Failure, Page, WriteResult, decode_write
 from fastkv.service.shards.local import result_of
 from fastkv.service.shards.service import ShardService
 from fastkv.wire.client import decode_write_result, encode_scan_request

@@ -4,7 +4,7 @@ from enum import Enum
 
 from fastkv.errors import OutcomeUnknown, TooManyKeys
 from fastkv.service.cross_shard.access import Access, IdempotencyKey
-from fastkv.service.paged_deletion import Tally, delete_each_key
+from fastkv.service.requests.paged_deletion import Tally, delete_each_key
 from fastkv.wire.requests import DeleteRange
 from fastkv.wire.shards import Description
 

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, field
 
-from fastkv.service import logins
-from fastkv.service.principal import Caller
+from fastkv.service.access import logins
+from fastkv.service.access.principal import Caller
 
 VOUCHED = "Vouched "
 """Starts the credentials in which a node names a user. They are valid only with the certificate of a shard's node."""

@@ -10,7 +10,7 @@ from operator import itemgetter
 
 from fastkv.model.shard_map import Shard, slot_of
 from fastkv.service.cross_shard.access import Access
-from fastkv.service.results import Page
+from fastkv.service.requests.results import Page
 from fastkv.wire.client import encode_scan_page, split_scan_page
 from fastkv.wire.requests import Range
 from fastkv.wire.shards import Description

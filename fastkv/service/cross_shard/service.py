@@ -15,9 +15,9 @@ from fastkv.service.cross_shard.coverage import Coverage
 from fastkv.service.cross_shard.deletion import RangeDeletion
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.cross_shard.scan import PageMerge, remaining_range
-from fastkv.service.encoded import may_read
-from fastkv.service.key_value import KeyValueService
-from fastkv.service.results import Page
+from fastkv.service.requests.encoded import may_read
+from fastkv.service.requests.key_value import KeyValueService
+from fastkv.service.requests.results import Page
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.service import ShardService
 from fastkv.service.shards.topology import Topology

@@ -14,7 +14,7 @@ from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.helpers.glob import match_within
 from fastkv.errors import error_for
 from fastkv.service.diagnostics.key_usage import PART_S, SEGMENT, SLICE_KEYS, Measured
-from fastkv.service.slices import in_chunks, pause
+from fastkv.service.requests.slices import in_chunks, pause
 
 COUNTED_KEYS = 500
 """A level stops counting a folder after this many keys."""

@@ -19,7 +19,7 @@ from fastkv.codec.items import TYPE_NAMES
 from fastkv.errors import error_for
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.service.diagnostics.fields import Json, as_field
-from fastkv.service.slices import in_chunks, pause
+from fastkv.service.requests.slices import in_chunks, pause
 
 STEP_KEYS = 500
 SLICE_KEYS = 8

@@ -32,15 +32,15 @@ from fastkv.config import NodeConfig
 from fastkv.errors import FastKVError, error_for
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeState
+from fastkv.service.access.principal import READ_EVERYTHING, Caller
+from fastkv.service.cluster.peer_requests import PeerRequests
 from fastkv.service.diagnostics import hot_keys
 from fastkv.service.diagnostics.fields import Json, integer_field, key_field
 from fastkv.service.diagnostics.key_usage import measure_part
 from fastkv.service.diagnostics.latency import LatencyMonitor
 from fastkv.service.diagnostics.live_settings import LiveSettings, parse_setting
 from fastkv.service.diagnostics.slow_log import SlowLog
-from fastkv.service.peer_requests import PeerRequests
-from fastkv.service.principal import READ_EVERYTHING, Caller
-from fastkv.service.trial import merge_records
+from fastkv.service.shards.trial import merge_records
 from fastkv.wire.peer_requests import Diagnose, PeerReply
 
 PERMISSIONS = {

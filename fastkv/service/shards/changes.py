@@ -39,12 +39,12 @@ from fastkv.model.shard_map import (
     upper_half,
 )
 from fastkv.node import NodeState
+from fastkv.service.cluster.site_copies import SiteCopies
 from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.remote import Connect, lacking_sites
 from fastkv.service.shards.standby import cancelled
 from fastkv.service.shards.topology import Topology
 from fastkv.service.shards.users import SharedUsers
-from fastkv.service.site_copies import SiteCopies
 from fastkv.wire.shards import ACTIVE, RETRY, SITES_WAIT_S, STANDBY, Ask, Description, describe_lacking
 
 Request = Mapping[str, Any]

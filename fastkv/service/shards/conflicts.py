@@ -17,7 +17,7 @@ from fastkv._core.codes import Status
 from fastkv.model.shard_map import Shard, format_slots
 from fastkv.node import NodeState
 from fastkv.node.cluster.sites import Sites
-from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.cluster.peer_requests import PeerRequests
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.topology import CALLER_TTL_S, Topology

@@ -14,7 +14,7 @@ from fastkv.node import NodeState
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.shard_log import ShardLog
 from fastkv.service.shards.remote import Connect
-from fastkv.storage.restore_origin import read_origin
+from fastkv.storage.backup.restore_origin import read_origin
 from fastkv.wire.shards import Ask, NodeReport
 
 

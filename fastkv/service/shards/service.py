@@ -17,10 +17,11 @@ from fastkv.model.shard_map import Endpoints, ShardStage, field, resolve
 from fastkv.node import Node, NodeState
 from fastkv.node.cluster.admin import AdminCallback, SubmitAdmin
 from fastkv.node.cluster.auth_changes import NOT_FIRST_SHARD
-from fastkv.service.encoded import EncodedService
-from fastkv.service.peer_requests import PeerRequests
-from fastkv.service.principal import Caller
-from fastkv.service.redis_commands import RedisCommands
+from fastkv.service.access.principal import Caller
+from fastkv.service.cluster.peer_requests import PeerRequests
+from fastkv.service.cluster.site_copies import SiteCopies
+from fastkv.service.requests.encoded import EncodedService
+from fastkv.service.requests.redis_commands import RedisCommands
 from fastkv.service.shards.announcer import Announcer
 from fastkv.service.shards.changes import Changes, Request
 from fastkv.service.shards.conflicts import Conflicts
@@ -34,7 +35,6 @@ from fastkv.service.shards.stats import ShardStats
 from fastkv.service.shards.sweep import Sweep
 from fastkv.service.shards.topology import Topology
 from fastkv.service.shards.users import SharedUsers
-from fastkv.service.site_copies import SiteCopies
 from fastkv.wire.shards import (
     ACTIVE,
     SITES_WAIT_S,

@@ -14,7 +14,7 @@ from fastkv.node import NodeState
 from fastkv.node.cluster.admin import AdminCallback
 from fastkv.node.cluster.sites import Sites
 from fastkv.node.requests.auth_guard import AuthGuard
-from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.cluster.peer_requests import PeerRequests
 from fastkv.service.shards.local import LocalShard
 from fastkv.service.shards.remote import POLL_S
 from fastkv.service.shards.users import APPLY_TIMEOUT_S, SharedUsers

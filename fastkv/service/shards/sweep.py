@@ -9,10 +9,10 @@ from fastkv._core.redis.internal_commands.sweep import SWEEP
 from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import Slots
 from fastkv.errors import error_for
-from fastkv.service.command_request import CommandReply, CommandRequest
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.redis_commands import RedisCommands
-from fastkv.service.results import Failure
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.requests.command_request import CommandReply, CommandRequest
+from fastkv.service.requests.redis_commands import RedisCommands
+from fastkv.service.requests.results import Failure
 from fastkv.service.shards.local import LocalShard, result_of
 
 log = logging.getLogger(__name__)

@@ -13,10 +13,10 @@ from fastkv.model.capabilities import Capabilities, capabilities_of
 from fastkv.model.shard_map import Shard, ShardRecord
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.shard_log import ShardLog
+from fastkv.service.cluster.site_copies import SiteCopies
 from fastkv.service.shards.local import LocalShard, result_of
 from fastkv.service.shards.remote import POLL_S, Connect, Link
 from fastkv.service.shards.topology import Topology
-from fastkv.service.site_copies import SiteCopies
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.shards import ACTIVE, Ask, Description
 

@@ -30,7 +30,7 @@ import lmdb
 from fastkv.codec.record import Record, decode_record
 from fastkv.errors import DamagedStore, StorageError
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.backup_format import StreamInfo as StreamInfo
+from fastkv.storage.backup.backup_format import StreamInfo as StreamInfo
 from fastkv.storage.lmdb.format import DATA_FILE, KIND
 from fastkv.storage.lmdb.verify import NO_LIMIT, StoreReport, raise_corrupt, verify
 from fastkv.storage.lmdb.views import StoreTrees, map_address

@@ -17,13 +17,13 @@ import psycopg
 from fastkv.config import PostgresSettings
 from fastkv.errors import ConfigError, DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
+from fastkv.storage.backup.restore_origin import RestoreOrigin
 from fastkv.storage.postgres import writer_lease
 from fastkv.storage.postgres.connection import connect, is_rejection, time_limit, transaction, translate_errors
 from fastkv.storage.postgres.merge import merge_changes, merge_state
 from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict
 from fastkv.storage.postgres.schema import missing_privilege, prepare
 from fastkv.storage.postgres.tables import AboutRow, Tables, read_tables
-from fastkv.storage.restore_origin import RestoreOrigin
 
 log = logging.getLogger(__name__)
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from fastkv.kv.store import StoreMeta
+from fastkv.storage.backup.restore_origin import RestoreOrigin, member_disks
 from fastkv.storage.postgres.tables import AboutRow, Tables
-from fastkv.storage.restore_origin import RestoreOrigin, member_disks
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ import pytest
 
 from fastkv.api.etcd import auth, errors
 from fastkv.api.etcd.schema import pb
-from fastkv.service.authentication import hash_token
+from fastkv.service.access.authentication import hash_token
 from tests.api.etcd.client import TIMEOUT_S, error_of, etcd_client, log_in
 from tests.api.etcd.gateway import fetch
 from tests.api.etcd.raw import RawClient, framed

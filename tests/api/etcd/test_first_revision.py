@@ -12,8 +12,8 @@ from fastkv._core.grpc.call import Call, Endpoint, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.schema import METHODS
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.results import Failure
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.requests.results import Failure
 from tests.core.serving_table import Node
 from tests.framework.cluster import eventually
 

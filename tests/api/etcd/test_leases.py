@@ -10,7 +10,7 @@ import pytest
 from fastkv._core.codes import Status
 from fastkv.api.etcd.retries import Requests
 from fastkv.api.etcd.schema import pb
-from fastkv.service.results import Failure
+from fastkv.service.requests.results import Failure
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient, etcd_client
 from tests.framework.clients import binary_client

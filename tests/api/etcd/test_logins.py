@@ -16,8 +16,8 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, User
-from fastkv.service.authentication import Authenticator, hash_password
-from fastkv.service.logins import Logins, login_id
+from fastkv.service.access.authentication import Authenticator, hash_password
+from fastkv.service.access.logins import Logins, login_id
 from fastkv.wire.credentials import encode_plain
 from tests.api.etcd.client import TIMEOUT_S, error_of, etcd_client, log_in
 from tests.api.etcd.watch_stream import WatchStream

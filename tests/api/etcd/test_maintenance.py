@@ -13,7 +13,7 @@ import pytest
 from fastkv.api.etcd.context import numeric_id
 from fastkv.api.etcd.maintenance import list_alarms
 from fastkv.api.etcd.schema import pb
-from fastkv.storage.backup_file import verify_backup
+from fastkv.storage.backup.backup_file import verify_backup
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.gateway import fetch, open_stream

@@ -14,7 +14,7 @@ from fastkv.api.etcd.ranges import serve_range
 from fastkv.api.etcd.schema import pb
 from fastkv.chaos.local.polling import until
 from fastkv.kv import range_reads
-from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.service.access.principal import UNRESTRICTED, Caller
 from tests.framework.in_process import running_node
 
 

@@ -13,8 +13,8 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
 from fastkv.api.etcd import auth, errors
-from fastkv.api.http.protocol import State
-from fastkv.api.http.server import TIME_LIMITS_S
+from fastkv.api.http.connection.protocol import State
+from fastkv.api.http.connection.server import TIME_LIMITS_S
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.gateway import b64, fetch, post
 from tests.framework.clients import ADMIN

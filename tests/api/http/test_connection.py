@@ -10,8 +10,8 @@ from unittest import mock
 
 import pytest
 
-from fastkv.api.http import protocol
-from fastkv.api.http.protocol import State
+from fastkv.api.http.connection import protocol
+from fastkv.api.http.connection.protocol import State
 from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, split_responses
 from tests.framework.cluster import eventually
 

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from fastkv._core.codes import MAX_KEY_BYTES, KeyType
-from fastkv.service.results import TYPE_NAMES
+from fastkv.service.requests.results import TYPE_NAMES
 from tests.api.http.bodies import value_of
 from tests.api.http.harness import HttpApi, MakeApi, get, receive_all, split_responses
 

@@ -4,8 +4,10 @@ import re
 
 import pytest
 
-from fastkv.api.http import cluster, protocol, scan, server
-from fastkv.api.http.protocol import State
+from fastkv.api.http.admin import cluster
+from fastkv.api.http.connection import protocol, server
+from fastkv.api.http.connection.protocol import State
+from fastkv.api.http.keys import scan
 from tests import failures_page
 from tests.api.http.error_codes import PACKAGE, raised
 

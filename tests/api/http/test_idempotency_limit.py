@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.codes import Opcode
-from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.access.principal import UNRESTRICTED
 from tests.api.etcd.client import etcd_client
 from tests.api.http.harness import Answer, HttpApi
 from tests.framework.apis import HAS_ETCD

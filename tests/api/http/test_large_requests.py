@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from fastkv.api.http.watch import NdjsonFormat
+from fastkv.api.http.keys.watch import NdjsonFormat
 from fastkv.codec import MAX_STEPS
-from fastkv.service import results, slices
-from fastkv.service.slices import QueuedCalls
+from fastkv.service.requests import results, slices
+from fastkv.service.requests.slices import QueuedCalls
 from fastkv.wire import transaction_json, transactions
 from tests.api.http.harness import HttpApi, get, put, split_responses
 

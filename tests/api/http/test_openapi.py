@@ -7,9 +7,12 @@ from typing import Any
 
 import yaml
 
-from fastkv.api.http import cluster, elements, kv, routes, scan, watch
-from fastkv.api.http.logged_target import KNOWN_PARAMS
-from fastkv.api.http.long_poll import MAX_WAIT_S, WAIT_S
+from fastkv.api.http import routes
+from fastkv.api.http.admin import cluster
+from fastkv.api.http.browser import elements
+from fastkv.api.http.connection.logged_target import KNOWN_PARAMS
+from fastkv.api.http.keys import kv, scan, watch
+from fastkv.api.http.keys.long_poll import MAX_WAIT_S, WAIT_S
 from fastkv.api.http.params import MAX_IDEMPOTENCY_KEY_BYTES, MAX_KEY_BYTES, MAX_LEASE, MAX_REVISION, MAX_TTL_S
 from fastkv.config.loader import NODE_ID
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES

@@ -6,8 +6,8 @@ import select
 import pytest
 
 from fastkv.api import receive_budget
-from fastkv.api.http import server
-from fastkv.api.http.protocol import State
+from fastkv.api.http.connection import server
+from fastkv.api.http.connection.protocol import State
 from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, split_responses
 
 SHORT_S = 0.25

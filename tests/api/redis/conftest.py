@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from fastkv.service import authentication
+from fastkv.service.access import authentication
 from tests.api.redis.client import Client
 from tests.api.redis.served import Served, serving
 from tests.framework import in_process

@@ -11,7 +11,7 @@ from fastkv._core.codes import Status
 from fastkv.api.redis.session import Session
 from fastkv.chaos.local.polling import PATIENCE_S
 from fastkv.chaos.local.ports import free_ports
-from fastkv.service import authentication
+from fastkv.service.access import authentication
 from tests.api.redis.client import OK, Client, parse
 from tests.api.redis.served import CHEAP_HASH, PASSWORD, Served
 from tests.framework.in_process import running_node

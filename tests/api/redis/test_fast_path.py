@@ -2,7 +2,7 @@
 
 
 from fastkv._core.codes import Status
-from fastkv.service.request_metrics import BinaryRequestMetrics
+from fastkv.service.reports.request_metrics import BinaryRequestMetrics
 from tests.api.redis.client import OK, pack
 from tests.api.redis.served import Served
 

@@ -6,7 +6,7 @@ import pytest
 
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.service import slices
+from fastkv.service.requests import slices
 from tests.api.redis.client import OK, Client, pack, parse
 from tests.api.redis.served import Served
 from tests.framework.clients import redis_client

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from fastkv.service.request_metrics import BinaryRequestMetrics
+from fastkv.service.reports.request_metrics import BinaryRequestMetrics
 from tests.api.redis.client import OK
 from tests.marks import expect_mark
 

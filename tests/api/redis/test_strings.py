@@ -6,7 +6,7 @@ import pytest
 
 from fastkv._core.codes import Opcode, Status
 from fastkv.chaos.local.polling import PATIENCE_S
-from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.access.principal import UNRESTRICTED
 from tests.api.redis.client import OK
 
 pytestmark = pytest.mark.usefixtures("frozen_clock")

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.api.http.txn_json import parse
+from fastkv.api.http.keys.txn_json import parse
 from fastkv.cli.output import escape_bytes
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines

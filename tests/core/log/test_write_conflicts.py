@@ -10,7 +10,7 @@ from fastkv._core.codes import Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log import txn_codec
 from fastkv._core.log.txn_codec import MAX_LEVELS, STEPS_PER_RANGE, step_limit
-from fastkv.service.results import TxnResult
+from fastkv.service.requests.results import TxnResult
 from fastkv.wire import transaction_json
 from fastkv.wire.requests import Delete, DeleteRange, Get, Put, Txn
 from tests.core.serving_table import Node

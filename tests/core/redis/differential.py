@@ -22,8 +22,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.declarations.command_table import COMMANDS
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.state.changes.changed_keys import ChangedKeys
 from fastkv._core.state.changes.key_events import KeyEvent

@@ -8,10 +8,10 @@ from fastkv._core.fiber import Fiber
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.redis.encoding.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.internal_commands.set_quota import SET_QUOTA
 from fastkv._core.redis.leader.executor import Executor, Job
-from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
 from fastkv._core.state.apply import Table
 from fastkv._core.state.capacity.quotas import POLICY_NAMES
 

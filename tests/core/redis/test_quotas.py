@@ -7,9 +7,9 @@ import pytest
 
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.redis.encoding.requests import encode_list
 from fastkv._core.redis.internal_commands.kept_pops import RETURN
 from fastkv._core.redis.leader.growth import DiskState
-from fastkv._core.redis.requests import encode_list
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv._core.state.capacity.usage import Usage
 from fastkv._core.state.keyspace import EmptyView

@@ -12,8 +12,8 @@ from fastkv.node.dispatch import handle_frame
 from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import Message
 from fastkv.raft.messages import HEARTBEAT
-from fastkv.service.encoded import EncodedService
-from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.service.access.principal import UNRESTRICTED, Caller
+from fastkv.service.requests.encoded import EncodedService
 from tests.kv.machine import put
 from tests.node.conftest import Bench
 from tests.node.peers import acknowledge, append, change_rules, forward

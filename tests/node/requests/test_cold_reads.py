@@ -7,11 +7,11 @@ import pytest
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv.config import NodeConfig
 from fastkv.kv import disk_reads
-from fastkv.service.encoded import EncodedService
-from fastkv.service.peer_requests import PeerRequests
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.scans import ScanService
-from fastkv.service.work_queue import WorkQueue
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.cluster.peer_requests import PeerRequests
+from fastkv.service.requests.encoded import EncodedService
+from fastkv.service.requests.scans import ScanService
+from fastkv.service.requests.work_queue import WorkQueue
 from fastkv.wire.client import ScanRequest, encode_get_as_of, encode_scan_request
 from tests.core.transactions import within
 from tests.node.conftest import Answer, Bench

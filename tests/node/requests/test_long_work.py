@@ -7,7 +7,7 @@ from fastkv._core.codes import Consistency, Kind, LeaseOp, Opcode, Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv._core.redis.requests import CommandBatch
+from fastkv._core.redis.encoding.requests import CommandBatch
 from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks import cluster_time
 from fastkv.node.dispatch import handle_frame

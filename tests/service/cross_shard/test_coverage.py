@@ -13,8 +13,8 @@ from fastkv.service.cross_shard import coverage
 from fastkv.service.cross_shard.coverage import Coverage
 from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
 from fastkv.service.cross_shard.scan import PageMerge, remaining_range
-from fastkv.service.paged_deletion import Outcome
-from fastkv.service.results import Page, WriteResult
+from fastkv.service.requests.paged_deletion import Outcome
+from fastkv.service.requests.results import Page, WriteResult
 from fastkv.wire.client import encode_scan_page
 from fastkv.wire.requests import Delete, DeleteRange, Range
 from fastkv.wire.shards import ACTIVE, STANDBY, Description

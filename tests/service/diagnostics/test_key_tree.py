@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from fastkv.codec import MAX_KEY_BYTES
-from fastkv.service import slices
 from fastkv.service.diagnostics import key_tree
 from fastkv.service.diagnostics.key_tree import KeySearch, Level, range_of
+from fastkv.service.requests import slices
 
 
 def reader(keys, end, step, examined):

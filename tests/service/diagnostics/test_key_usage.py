@@ -4,8 +4,8 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
+from fastkv.service.access.principal import Caller
 from fastkv.service.diagnostics.key_usage import group_of
-from fastkv.service.principal import Caller
 from tests.framework.in_process import running_node
 
 

@@ -12,8 +12,8 @@ import pytest
 from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.raft import Member, Membership
+from fastkv.storage.backup.restore_origin import RestoreOrigin
 from fastkv.storage.postgres.mirror import PostgresMirror
-from fastkv.storage.restore_origin import RestoreOrigin
 from tests.storage.postgres.mirrors import NOTHING, Items, opened, record, rows, settings, until_released, write
 from tests.storage.postgres.server import PASSWORD, Server
 

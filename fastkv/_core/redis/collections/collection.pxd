@@ -15,7 +15,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.collections.tree_node cimport PageStore
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.staging.workspace cimport Value
 
 
 cdef enum:

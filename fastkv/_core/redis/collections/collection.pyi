@@ -1,6 +1,6 @@
 from typing import final
 
-from fastkv._core.redis.workspace import Pages
+from fastkv._core.redis.staging.workspace import Pages
 
 @final
 class Collection: ...

@@ -17,8 +17,8 @@ from fastkv._core.redis.collections.point_read cimport find_in_place, likely_chi
 from fastkv._core.redis.collections.tree cimport Tree, copy_pages, open_root
 from fastkv._core.redis.collections.tree_node cimport MAX_INLINE_KEY_BYTES, PageStore, corrupt, new_store
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.slices cimport borrow, nothing
-from fastkv._core.redis.workspace cimport Pages, Value, id_of
+from fastkv._core.redis.encoding.slices cimport borrow, nothing
+from fastkv._core.redis.staging.workspace cimport Pages, Value, id_of
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.pages cimport (
     HEAD_BYTES, HEAD_FORMAT, PAGE_KEY_BYTES, collection_id, last_page, load_big_endian, store_big_endian,

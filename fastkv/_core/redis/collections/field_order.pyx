@@ -15,7 +15,7 @@ from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.collections.collection cimport Collection
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.collections.tree_node cimport Node, corrupt
-from fastkv._core.redis.slices cimport empty
+from fastkv._core.redis.encoding.slices cimport empty
 
 cdef enum:
     ORDER = 3                       # the number of the tree

@@ -20,8 +20,8 @@ from fastkv._core.redis.collections.collection cimport Collection, with_hash
 from fastkv._core.redis.collections.field_order cimport discard_in_order, set_in_order
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.slices cimport borrow
-from fastkv._core.redis.workspace cimport SHOW_EXPIRED, WAIT_FOR_EXPIRY, Workspace
+from fastkv._core.redis.encoding.slices cimport borrow
+from fastkv._core.redis.staging.workspace cimport SHOW_EXPIRED, WAIT_FOR_EXPIRY, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_HEXPIRED
 from fastkv._core.state.field_timers cimport DEADLINE_BYTES
 from fastkv._core.state.pages cimport load_big_endian

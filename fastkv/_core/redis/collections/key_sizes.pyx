@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from fastkv._core.internal_key cimport Key, key_bytes, to_user
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport is_collection, record_lease, record_mod_revision, record_type, record_value
-from fastkv._core.redis.workspace cimport id_of
+from fastkv._core.redis.staging.workspace cimport id_of
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.views.read_view cimport Merge, TableView
 from fastkv._core.unix_time cimport shift_time

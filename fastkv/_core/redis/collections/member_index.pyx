@@ -17,8 +17,8 @@ from fastkv._core.redis.collections.tree_node cimport (
     ITEM_HEADER_BYTES, LEAF, MAX_INLINE_KEY_BYTES, Node, corrupt, new_store,
 )
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.slices cimport are_equal, empty, nothing, skip
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport are_equal, empty, nothing, skip
+from fastkv._core.redis.staging.workspace cimport Value
 
 from fastkv._core.redis.collections.collection import MemoryPages
 

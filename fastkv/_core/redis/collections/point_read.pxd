@@ -3,7 +3,7 @@
 from libc.stdint cimport uint64_t
 
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.staging.workspace cimport Workspace
 
 
 # Search the tree whose root is given as in a head. Return False if only `Tree.get` can do that. Otherwise `value` is

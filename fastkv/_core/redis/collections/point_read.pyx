@@ -12,7 +12,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.collections.tree_node cimport (
     INNER, IS_LONG, ITEM_HEADER_BYTES, LEAF, LINK_BYTES, MAX_DEPTH, PAGED_ROOT, load_number,
 )
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.staging.workspace cimport Workspace
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES, store_page_key
 
 

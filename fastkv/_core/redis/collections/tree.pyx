@@ -16,7 +16,7 @@ from fastkv._core.redis.collections.tree_node cimport (
     MAX_INLINE_VALUE_BYTES, MAX_ITEM_BYTES, NUMBER_BYTES, Node, PAGED_ROOT, PAGE_BYTES, PREFIX_BYTES, PageStore,
     corrupt, encode_item, load_number, new_node, store_number,
 )
-from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing, skip
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, empty, nothing, skip
 from fastkv._core.state.pages cimport load_big_endian, swap_bytes
 
 cdef enum:

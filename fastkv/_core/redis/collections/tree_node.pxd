@@ -6,7 +6,7 @@ from libc.string cimport memcpy
 
 from fastkv._core.cursor cimport load_u16, load_u32
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 
 cdef enum:

@@ -1,7 +1,7 @@
 from typing import final
 
 from fastkv._core.redis.errors import Abort
-from fastkv._core.redis.workspace import Pages
+from fastkv._core.redis.staging.workspace import Pages
 
 class CorruptCollection(Abort): ...
 

@@ -28,9 +28,9 @@ from libc.string cimport memcmp, memcpy, memmove
 
 from fastkv._core.cursor cimport load_u16, load_u32, store_u16
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.blocks cimport Blocks, block_bytes, release_block, take_block
-from fastkv._core.redis.slices cimport empty, nothing, skip
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.blocks cimport Blocks, block_bytes, release_block, take_block
+from fastkv._core.redis.encoding.slices cimport empty, nothing, skip
+from fastkv._core.redis.staging.workspace cimport Pages
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES, store_page_key
 
 from fastkv._core.codes import Status

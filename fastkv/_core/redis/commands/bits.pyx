@@ -6,19 +6,19 @@ from libc.string cimport memcpy, memset
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport (
     REDIS_VALUE_BYTES, clamp_span, open_string, padded_copy, read_part, text_of, write_part,
 )
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
-from fastkv._core.redis.slices cimport borrow, empty, is_option, skip
+from fastkv._core.redis.encoding.slices cimport borrow, empty, is_option, skip
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY, KeyRange
+from fastkv._core.redis.declarations.key_specs import ONE_KEY, KeyRange
 
 cdef extern from *:
     ctypedef long long int128_t "__int128"      # holds the sum of any field and increment

@@ -4,16 +4,16 @@ from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport to_db
 from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NEVER_TOUCHES, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport format_integer, wrong_arity
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.context import DENIAL
 from fastkv._core.redis.errors import Abort, ReplyError
-from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY
+from fastkv._core.redis.declarations.key_specs import ALL_KEYS, ONE_KEY
 
 
 cdef int select(Context c, Arguments arguments) except -1:

@@ -13,22 +13,22 @@ from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal,
 from fastkv._core.limits cimport Limit, change_memory
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport record_lease, record_type
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.changes cimport Change, Changes, DELETED
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.staging.changes cimport Change, Changes, DELETED
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport type_name
 from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_cursor, to_integer
 from fastkv._core.redis.helpers.glob cimport matches
 from fastkv._core.redis.helpers.sampling cimport invalid_scan_option
-from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.staging.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.shards.slots cimport UNCHECKED, hash_slot
 
 from fastkv._core.log.command import prefix_end
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.helpers.glob import literal_prefix

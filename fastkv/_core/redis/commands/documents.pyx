@@ -5,19 +5,19 @@ from libc.stdint cimport INT64_MAX
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.json.text cimport Budget, Text
-from fastkv._core.redis.slices cimport borrow
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport borrow
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_JSON_SET
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.json import call, reads, writes
 from fastkv._core.redis.json.normalize import normalize
-from fastkv._core.redis.key_specs import ONE_KEY, KeyRange
+from fastkv._core.redis.declarations.key_specs import ONE_KEY, KeyRange
 from fastkv._core.state.changes.key_events import EVENT_NAMES
 
 cdef dict handlers = {}

@@ -9,12 +9,12 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, create_collection, hashed
 from fastkv._core.redis.collections.field_order cimport set_in_order
 from fastkv._core.redis.collections.hash_fields cimport last_field_deadline_ms, set_field_deadline
 from fastkv._core.redis.collections.member_index cimport add_member
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport lease_until
 from fastkv._core.redis.commands.stream_state cimport (
     MIN_ID, Consumer, Group, Pending, Stream, add_consumer, as_stream, decode_id, new_pending, pack_fields, to_id,
@@ -22,16 +22,16 @@ from fastkv._core.redis.commands.stream_state cimport (
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.json.text cimport Budget
-from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_RESTORE
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.helpers.payload import PayloadCursor
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter
 from fastkv._core.redis.json.normalize import normalize
-from fastkv._core.redis.key_specs import ONE_KEY
+from fastkv._core.redis.declarations.key_specs import ONE_KEY
 from fastkv.rdb import documents, kinds
 from fastkv.rdb.values import DECODERS, INVALID_DATA
 

@@ -7,17 +7,17 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from fastkv._core.internal_key cimport Key
 from fastkv._core.lease_field cimport TTL_FLAG
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, NEVER_TOUCHES, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer
-from fastkv._core.redis.slices cimport is_option
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport is_option
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY
+from fastkv._core.redis.declarations.key_specs import ONE_KEY
 
 cdef int64_t LAST_DEADLINE_MS = 253_402_300_799_999     # the end of the year 9999
 

@@ -12,8 +12,8 @@ from libc.stdint cimport int64_t
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.scripting cimport Scripts, check_flags, run_with_flags, to_flags, to_key_count
 from fastkv._core.redis.context cimport Context, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.helpers.arguments cimport wrong_arity
@@ -24,11 +24,11 @@ import hashlib
 import json
 import re
 
-from fastkv._core.redis.command_spec import HELP_FLAGS, Spec, Subcommands
+from fastkv._core.redis.declarations.command_spec import HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.errors import Abort, ReplyError
 from fastkv._core.redis.helpers.payload import PayloadCursor
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter
-from fastkv._core.redis.key_specs import CountedKeys
+from fastkv._core.redis.declarations.key_specs import CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS, INVALID_NAME
 from fastkv.rdb import kinds
 

@@ -6,12 +6,12 @@ from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, SCORE_BYTES, create_collection, decode_score, encode_score, open_collection,
 )
 from fastkv._core.redis.collections.member_index cimport seek_member
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.geohash cimport (
     Area, Point, distance_between, distance_within, is_valid, point_at, score_of, score_ranges, standard_geohash,
 )
@@ -19,12 +19,12 @@ from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, append_entry
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport format_integer, format_long_double, to_double, to_integer
 from fastkv._core.redis.helpers.sorting cimport count_row, sort_rows
-from fastkv._core.redis.slices cimport borrow, is_option, nothing
+from fastkv._core.redis.encoding.slices cimport borrow, is_option, nothing
 from fastkv._core.state.changes.key_events cimport EVENT_GEORADIUSSTORE, EVENT_GEOSEARCHSTORE
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY, TWO_KEYS, RadiusKeys
+from fastkv._core.redis.declarations.key_specs import ONE_KEY, TWO_KEYS, RadiusKeys
 
 cdef enum:
     WORK_PER_POINT = 2

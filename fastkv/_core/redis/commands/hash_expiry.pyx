@@ -4,23 +4,23 @@ from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, hashed, open_or_create
 from fastkv._core.redis.collections.hash_fields cimport (
     count_expired, delete_field, field_deadline, is_expired, last_field_deadline_ms, live_value, put_field,
     set_field_deadline,
 )
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport ABSOLUTE, IN_MS
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.helpers.pops cimport to_positive
-from fastkv._core.redis.slices cimport is_option
+from fastkv._core.redis.encoding.slices cimport is_option
 from fastkv._core.state.changes.key_events cimport EVENT_HDEL, EVENT_HEXPIRE, EVENT_HPERSIST, EVENT_HSET
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY
+from fastkv._core.redis.declarations.key_specs import ONE_KEY
 
 # The reply for each field.
 cdef enum:

@@ -5,30 +5,30 @@ from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, hashed, open_collection, open_or_create, read_hashed,
 )
 from fastkv._core.redis.collections.field_order cimport ItemCursor, MAX_ORDERED_FIELDS, visit_items
 from fastkv._core.redis.collections.hash_fields cimport SCHEDULE, count_expired, is_expired, live_value, put_field
 from fastkv._core.redis.collections.tree_node cimport Node
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport (
     format_integer, format_long_double, to_cursor, to_integer, to_long_double, wrong_arity,
 )
 from fastkv._core.redis.helpers.hashed_items cimport delete_names, write_name
 from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
-from fastkv._core.redis.slices cimport borrow, is_option, nothing, skip
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport borrow, is_option, nothing, skip
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_HDEL, EVENT_HINCRBY, EVENT_HINCRBYFLOAT, EVENT_HSET
 from fastkv._core.state.field_timers cimport DEADLINE_BYTES, first_field_deadline
 
 from bisect import bisect_right
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY
+from fastkv._core.redis.declarations.key_specs import ONE_KEY
 
 
 cdef inline Collection read_hash(Context c, Key key):

@@ -21,16 +21,16 @@ from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_partial, load_u16, load_u64, read_u8, store_u16, store_u64,
 )
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport update
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_PFADD
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import ReplyError
-from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY
+from fastkv._core.redis.declarations.key_specs import ALL_KEYS, ONE_KEY
 
 cdef extern from *:
     int trailing_zeros "__builtin_ctzll"(unsigned long long bits) nogil

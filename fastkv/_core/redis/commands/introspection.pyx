@@ -6,21 +6,21 @@ from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES
 from fastkv._core.decimal cimport read_strict_decimal
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.record cimport is_collection
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
 from fastkv._core.redis.collections.member_index cimport has_index
 from fastkv._core.redis.collections.tree cimport Tree
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, NEVER_TOUCHES
 from fastkv._core.redis.helpers.arguments cimport to_integer, wrong_arity
-from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.capacity.recency cimport Recency
 from fastkv._core.state.field_timers cimport first_field_deadline
 
-from fastkv._core.redis.command_spec import HELP_FLAGS, Spec, Subcommands
+from fastkv._core.redis.declarations.command_spec import HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import SECOND_ARGUMENT
+from fastkv._core.redis.declarations.key_specs import SECOND_ARGUMENT
 
 # The default thresholds of Redis' compact encodings.
 cdef enum:

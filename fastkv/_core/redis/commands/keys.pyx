@@ -9,20 +9,20 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport is_collection
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, copy_collection, open_collection
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport ALWAYS_TOUCHES, Context, NEVER_TOUCHES, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer
-from fastkv._core.redis.slices cimport are_equal, borrow, is_option
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, is_option
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport (
     EVENT_COPY_TO, EVENT_DEL, EVENT_MOVE_FROM, EVENT_MOVE_TO, EVENT_RENAME_FROM, EVENT_RENAME_TO,
 )
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS
+from fastkv._core.redis.declarations.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS
 
 cdef tuple TYPE_NAMES = (b"string", b"list", b"hash", b"set", b"zset", b"stream", b"ReJSON-RL")
 cdef bytes SAME_OBJECT = b"ERR source and destination objects are the same"

@@ -4,17 +4,17 @@ from libc.stdint cimport int64_t, uint16_t, uint8_t
 
 from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport text_of
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.helpers.arguments cimport to_integer
-from fastkv._core.redis.slices cimport is_option
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport is_option
+from fastkv._core.redis.staging.workspace cimport Value
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import TWO_KEYS
+from fastkv._core.redis.declarations.key_specs import TWO_KEYS
 
 cdef enum:
     CELLS_PER_WORK = 32

@@ -5,25 +5,25 @@ from libc.stdint cimport int64_t
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, open_collection, open_or_create
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.collections.tree_node cimport Node
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport NO_WAIT, clamp_range, timeout_of, to_count, to_integer, wrong_arity
 from fastkv._core.redis.helpers.pops cimport (
     Keys, UNDO_LPUSH, UNDO_RPUSH, block_pop, copy_popped, open_first, to_positive,
 )
 from fastkv._core.redis.helpers.sampling cimport to_signed_count
-from fastkv._core.redis.slices cimport are_equal, empty, is_option
+from fastkv._core.redis.encoding.slices cimport are_equal, empty, is_option
 from fastkv._core.state.changes.key_events cimport (
     EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
 )
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, TWO_KEYS, CountedKeys
+from fastkv._core.redis.declarations.key_specs import ALL_BUT_LAST, ONE_KEY, TWO_KEYS, CountedKeys
 
 cdef enum Side:
     LEFT

@@ -3,10 +3,10 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.lua.interpreter cimport Interpreter
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 
 cdef enum:

@@ -6,21 +6,21 @@ As in Redis, a script that fails keeps its earlier writes. One that exceeds a li
 cimport cython
 from libc.stdint cimport int64_t
 
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, NAMES_SCRIPT, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 from fastkv._core.redis.lua.script_slots cimport ScriptSlots
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 import hashlib
 import re
 from collections import OrderedDict
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import ReplyError
-from fastkv._core.redis.key_specs import CountedKeys
+from fastkv._core.redis.declarations.key_specs import CountedKeys
 from fastkv._core.redis.lua.library_loader import FLAGS
 
 LOAD_SCRIPT = b"script:load"

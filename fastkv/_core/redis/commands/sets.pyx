@@ -7,25 +7,25 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.decimal cimport read_strict_decimal
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, create_collection, hashed, open_collection, open_or_create, read_hashed, with_hash,
 )
 from fastkv._core.redis.collections.tree cimport Tree
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, POPS_AT_RANDOM, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_count, to_cursor, to_integer
 from fastkv._core.redis.helpers.hashed_items cimport PART, delete_names, write_name, write_names
 from fastkv._core.redis.helpers.pops cimport UNDO_SADD, copy_popped
 from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
-from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, empty, is_option
 from fastkv._core.state.changes.key_events cimport (
     EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
 )
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS, CountedKeys
+from fastkv._core.redis.declarations.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS, CountedKeys
 
 cdef enum:
     MAX_INTSET_MEMBERS = 512        # Redis returns a set of up to this many integers in ascending order

@@ -8,23 +8,23 @@ from libc.stdlib cimport strtod
 
 from fastkv._core.codes cimport KeyType, MAX_KEY_BYTES
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, SCORE_BYTES, create_collection, hashed, open_collection,
 )
 from fastkv._core.redis.collections.hash_fields cimport live_value
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, save_result
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.helpers.sorting cimport count_row, sort_rows
-from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_SORTSTORE
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
-from fastkv._core.redis.key_specs import SortKeys
+from fastkv._core.redis.declarations.key_specs import SortKeys
 
 cdef enum:
     BYTES_PER_WORK = 64

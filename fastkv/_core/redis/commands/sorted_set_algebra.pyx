@@ -6,26 +6,26 @@ from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, create_collection, decode_score, encode_score, open_collection,
 )
 from fastkv._core.redis.collections.member_index cimport has_index, read_index
 from fastkv._core.redis.collections.tree cimport Tree, root_of
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
     BATCH_ENTRIES, Layout, MEMBERS, PAIRS, append_entry, layout_for, save_result, write_header,
 )
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_count, to_double, to_integer
 from fastkv._core.redis.helpers.sorting cimport count_row, sort_rows
-from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import CountedKeys
+from fastkv._core.redis.declarations.key_specs import CountedKeys
 
 # The options that a command accepts.
 cdef enum:

@@ -6,26 +6,26 @@ from libc.stdint cimport int64_t
 from libc.stdlib cimport strtod
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, SCORE_BYTES, create_collection, encode_score, open_collection,
 )
 from fastkv._core.redis.collections.tree cimport Tree
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
     BATCH_ENTRIES, FLAT, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
 )
 from fastkv._core.redis.context cimport Context, REMOVES_MEMBERS, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport clamp_range, to_integer
 from fastkv._core.redis.helpers.pops cimport UNDO_ZADD, copy_popped
-from fastkv._core.redis.slices cimport borrow, is_option
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
 from fastkv._core.state.changes.key_events cimport (
     EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
 )
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY, TWO_KEYS
+from fastkv._core.redis.declarations.key_specs import ONE_KEY, TWO_KEYS
 
 cdef enum:
     MANY_MEMBERS = 1024             # a removal of more may copy the remaining members instead

@@ -1,7 +1,7 @@
 # What the modules for sorted sets share. See sorted_sets.pyx. An *entry* is a key of tree 0: a score and a member.
 
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection
 from fastkv._core.redis.context cimport Context
 

@@ -6,7 +6,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, SCORE_BYTES, decode_score, encode_score, open_collection, open_or_create,
 )
@@ -14,18 +14,18 @@ from fastkv._core.redis.collections.member_index cimport (
     add_member, has_index, put_member, read_index, read_score, remove_member, seek_member, unindex,
 )
 from fastkv._core.redis.collections.tree_node cimport Node
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, POPS_MEMBERS, REMOVES_MEMBERS, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport timeout_of, to_count, to_cursor, to_double, wrong_arity
 from fastkv._core.redis.helpers.pops cimport Keys, UNDO_ZADD, block_pop, copy_popped, open_first, to_positive
 from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
-from fastkv._core.redis.reply cimport format_double
-from fastkv._core.redis.slices cimport borrow, is_option, skip
+from fastkv._core.redis.encoding.reply cimport format_double
+from fastkv._core.redis.encoding.slices cimport borrow, is_option, skip
 from fastkv._core.state.changes.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, CountedKeys
+from fastkv._core.redis.declarations.key_specs import ALL_BUT_LAST, ONE_KEY, CountedKeys
 
 cdef enum:
     MAX_LISTPACK_MEMBERS = 128      # Redis scans a sorted set up to this size by score, and applications rely on it

@@ -3,8 +3,8 @@
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.stream_state cimport (
     Consumer, Group, ID_BYTES, MAX_ID, MIN_ID, NODE_ENTRIES, Pending, Span, Stream, UNKNOWN, after, limit_span,
     new_pending, open_stream, to_end, to_id, to_id_or_extreme, to_start, try_id, write_entry, write_id,
@@ -12,15 +12,15 @@ from fastkv._core.redis.commands.stream_state cimport (
 from fastkv._core.redis.commands.streams cimport ReadRequest, move_header, parse_read
 from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport format_integer, to_integer, wrong_arity
-from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.slices cimport borrow, is_option
+from fastkv._core.redis.encoding.reply cimport Reply
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
 from fastkv._core.state.changes.key_events cimport (
     EVENT_XGROUP_CREATE, EVENT_XGROUP_DELCONSUMER, EVENT_XGROUP_DESTROY, EVENT_XGROUP_SETID,
 )
 
-from fastkv._core.redis.command_spec import HELP_FLAGS, Spec, Subcommands
+from fastkv._core.redis.declarations.command_spec import HELP_FLAGS, Spec, Subcommands
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY, SECOND_ARGUMENT, StreamKeys
+from fastkv._core.redis.declarations.key_specs import ONE_KEY, SECOND_ARGUMENT, StreamKeys
 
 cdef enum:
     DEFAULT_CLAIM_COUNT = 100

@@ -4,11 +4,11 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.encoding.reply cimport Reply
 
 
 cdef enum:

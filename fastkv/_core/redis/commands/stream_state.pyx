@@ -24,12 +24,12 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u8
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, open_collection, open_or_create
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.slices cimport borrow
+from fastkv._core.redis.encoding.reply cimport Reply
+from fastkv._core.redis.encoding.slices cimport borrow
 from fastkv._core.state.changes.key_events cimport EVENT_XGROUP_CREATECONSUMER
 from fastkv._core.state.pages cimport load_big_endian, store_big_endian
 

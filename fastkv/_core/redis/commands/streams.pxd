@@ -4,9 +4,9 @@ cimport cython
 from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.encoding.reply cimport Reply
 
 
 @cython.final

@@ -6,8 +6,8 @@ from libc.string cimport memcpy, memmove
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.stream_state cimport (
     Group, ID_BYTES, Id, MIN_ID, NODE_ENTRIES, References, Span, Stream, after, decode_id, encode_id, find_span,
     format_id, open_stream, pack_fields, store_id, to_end, to_id, to_start, write_numbers,
@@ -15,13 +15,13 @@ from fastkv._core.redis.commands.stream_state cimport (
 from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer, to_timeout_ms, wrong_arity
 from fastkv._core.redis.helpers.pops cimport to_positive
-from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.slices cimport are_equal, borrow, is_option, is_word
+from fastkv._core.redis.encoding.reply cimport Reply
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, is_option, is_word
 from fastkv._core.state.changes.key_events cimport EVENT_XADD, EVENT_XDEL, EVENT_XSETID, EVENT_XTRIM
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ONE_KEY, StreamKeys
+from fastkv._core.redis.declarations.key_specs import ONE_KEY, StreamKeys
 
 cdef enum:
     DEFAULT_TRIM_LIMIT = 100 * NODE_ENTRIES

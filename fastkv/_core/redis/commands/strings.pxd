@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t
 
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.staging.workspace cimport Value
 
 
 cdef enum:

@@ -8,24 +8,24 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.decimal cimport write_decimal
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport (
     ABSOLUTE, IN_MS, lease_until, make_persistent, set_deadline, to_deadline_ms,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport format_long_double, to_integer, to_long_double, wrong_arity
-from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option, nothing
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, empty, is_option, nothing
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport (
     EVENT_APPEND, EVENT_DEL, EVENT_EXPIRE, EVENT_INCRBY, EVENT_INCRBYFLOAT, EVENT_SET, EVENT_SETRANGE,
 )
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
-from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, CountedKeys, KeyRange
+from fastkv._core.redis.declarations.key_specs import ALL_KEYS, ONE_KEY, CountedKeys, KeyRange
 
 # The options of SET and its variants.
 cdef enum:

@@ -5,7 +5,7 @@ from libc.stdint cimport uint64_t
 
 from fastkv._core.frontend.request_metrics cimport OPCODES, SlowFilter
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 
 
 cpdef enum:

@@ -2,7 +2,7 @@ from collections.abc import Callable
 from typing import final
 
 from fastkv._core.frontend.request_metrics import SlowFilter
-from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.encoding.argument_list import Arguments
 
 SLOW_ARGUMENTS: int
 SLOW_ARGUMENT_BYTES: int

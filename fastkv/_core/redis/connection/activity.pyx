@@ -4,7 +4,7 @@ cimport cython
 
 from fastkv._core.frontend.request_metrics cimport SlowFilter
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 
 cdef enum:
     MAX_ERROR_CODES = 128           # scripts can invent them

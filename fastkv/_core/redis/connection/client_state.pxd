@@ -3,7 +3,7 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
-from fastkv._core.redis.requests cimport Client
+from fastkv._core.redis.encoding.requests cimport Client
 
 
 # How the client's latest messages have travelled. A change of route waits for them (docs/adr/0070).

@@ -3,7 +3,7 @@
 cimport cython
 from libc.stdint cimport uint64_t, uint8_t
 
-from fastkv._core.redis.requests cimport Client, NO_TOUCH, RESUMES, TRACKED, TRACKS_READS
+from fastkv._core.redis.encoding.requests cimport Client, NO_TOUCH, RESUMES, TRACKED, TRACKS_READS
 
 cdef uint64_t last_client_id = 0
 

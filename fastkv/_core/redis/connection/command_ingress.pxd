@@ -4,10 +4,10 @@ cimport cython
 
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.write_queue cimport WriteQueue
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.connection.pop_tickets cimport PopTickets, Releaser
 from fastkv._core.redis.engine cimport Engine
-from fastkv._core.redis.requests cimport CommandBatch
+from fastkv._core.redis.encoding.requests cimport CommandBatch
 
 
 # What an iteration has to do besides Raft's work.

@@ -5,8 +5,8 @@ from typing import final
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.write_queue import WriteQueue
 from fastkv._core.redis.connection.pop_tickets import PopTickets, Releaser
+from fastkv._core.redis.encoding.requests import CommandBatch
 from fastkv._core.redis.engine import Engine
-from fastkv._core.redis.requests import CommandBatch
 
 class Pending(IntEnum):
     PENDING_WRITES = 1

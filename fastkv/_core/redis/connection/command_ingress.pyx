@@ -14,13 +14,13 @@ from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiter
 from fastkv._core.frontend.write_queue cimport WriteQueue
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.connection.pop_tickets cimport PopTickets
 from fastkv._core.redis.engine cimport (
     Engine, MAX_FETCHES, Position, SLICE_BYTES, continues_client, skip_position, start_position,
 )
-from fastkv._core.redis.requests cimport CommandBatch, TICKETS_MIN_VERSION, deliver_reply
-from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
+from fastkv._core.redis.encoding.requests cimport CommandBatch, TICKETS_MIN_VERSION, deliver_reply
+from fastkv._core.redis.staging.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 

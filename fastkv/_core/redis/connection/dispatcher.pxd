@@ -4,7 +4,7 @@ from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.connection.activity cimport Activity
 from fastkv._core.redis.connection.client_state cimport ClientState
 from fastkv._core.redis.connection.command_ingress cimport CommandIngress

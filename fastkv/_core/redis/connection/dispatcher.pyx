@@ -30,8 +30,8 @@ from fastkv._core.frontend.base_connection cimport BaseConnection, LONG_REPLY_BY
 from fastkv._core.frontend.request_metrics cimport STATUSES, record_reply
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.invariant cimport invariant
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport EXEC_METRIC, MULTI_METRIC, find_command
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport EXEC_METRIC, MULTI_METRIC, find_command
 from fastkv._core.redis.connection.client_state cimport BY_LINKS, BY_LOG, QUEUEING, TRANSACTIONS
 from fastkv._core.redis.connection.multi_queue cimport MultiQueue
 from fastkv._core.redis.connection.pipeline cimport (
@@ -41,22 +41,22 @@ from fastkv._core.redis.connection.pop_tickets cimport Deliveries, PopTickets
 from fastkv._core.redis.context cimport (
     AFTER_BLOCK, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS, POPS_ELEMENTS, RUNS_SCRIPT, SCANS, WRITES,
 )
-from fastkv._core.redis.declared_slot cimport declared_slot
+from fastkv._core.redis.declarations.declared_slot cimport declared_slot
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.helpers.arguments cimport to_timeout_ms
-from fastkv._core.redis.requests cimport (
+from fastkv._core.redis.encoding.requests cimport (
     CANCELLED, CommandBatch, ENCODED_REPLY, KEPT_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED, TRACKED,
     WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed, write_ticket,
 )
-from fastkv._core.redis.slices cimport are_equal, borrow, is_option
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, is_option
 from fastkv._core.state.shards.slots cimport MANY_SLOTS, NO_SLOT, Slots
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.marks import mark
 from fastkv._core.redis.commands import load
 from fastkv._core.redis.errors import DISCARDED, ReplyError
-from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY
-from fastkv._core.redis.requests import decode_list
+from fastkv._core.redis.declarations.key_specs import ALL_BUT_LAST, ONE_KEY
+from fastkv._core.redis.encoding.requests import decode_list
 
 cdef enum:
     MAX_REQUESTS = 1 << 12          # without a reply

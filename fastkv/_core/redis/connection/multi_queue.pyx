@@ -8,7 +8,7 @@ cimport cython
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport Cursor, cursor_init
-from fastkv._core.redis.requests cimport read_arguments, write_arguments
+from fastkv._core.redis.encoding.requests cimport read_arguments, write_arguments
 
 from fastkv._core.limits import Limit, refusal
 

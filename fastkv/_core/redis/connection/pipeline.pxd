@@ -6,8 +6,8 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.requests cimport Client, CommandBatch, Member
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.encoding.requests cimport Client, CommandBatch, Member
 
 
 #   EMPTY ──► JOINED ──► SENT ──► EMPTY

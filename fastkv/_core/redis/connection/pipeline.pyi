@@ -1,7 +1,7 @@
 from enum import IntEnum
 from typing import final
 
-from fastkv._core.redis.requests import Member
+from fastkv._core.redis.encoding.requests import Member
 
 class Stage(IntEnum):
     EMPTY = 0

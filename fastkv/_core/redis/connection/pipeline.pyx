@@ -15,11 +15,11 @@ from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.internal_key cimport Key
 from fastkv._core.invariant cimport invariant
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.requests cimport (
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.encoding.requests cimport (
     Client, CommandBatch, MAY_BLOCK, Member, RECORD_TICKET, TICKET_BYTES, borrow_arguments,
 )
-from fastkv._core.redis.slices cimport skip
+from fastkv._core.redis.encoding.slices cimport skip
 
 cdef enum:
     KEEP_ARGUMENTS = 3              # before a pop with an old ticket; see `kept_pops.pyx`

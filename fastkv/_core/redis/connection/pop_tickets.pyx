@@ -20,11 +20,13 @@ from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.frontend.replies cimport Outbox, Sink
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.helpers.glob cimport matches
-from fastkv._core.redis.requests cimport Client, CommandBatch, RECORD_COMMAND, TICKETS_PER_GROUP, write_borrowed
-from fastkv._core.redis.slices cimport are_equal, borrow
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.encoding.requests cimport (
+    Client, CommandBatch, RECORD_COMMAND, TICKETS_PER_GROUP, write_borrowed,
+)
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow
+from fastkv._core.redis.staging.workspace cimport Pages
 
 from fastkv._core.redis.leader import pop_copies
 

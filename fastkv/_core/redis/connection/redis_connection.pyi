@@ -7,7 +7,7 @@ from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.redis.connection.command_ingress import CommandIngress
 from fastkv._core.redis.connection.dispatcher import Dispatcher
-from fastkv._core.redis.requests import CommandBatch
+from fastkv._core.redis.encoding.requests import CommandBatch
 
 QUIET_S: float
 

@@ -27,8 +27,8 @@ from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.frontend.resp cimport Argument, RequestReader
 from fastkv._core.internal_key cimport Key
 from fastkv._core.invariant cimport invariant
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport find_command
 from fastkv._core.redis.connection.client_state cimport ClientState, OFF, TRANSACTIONS
 from fastkv._core.redis.connection.command_ingress cimport CommandIngress
 from fastkv._core.redis.connection.dispatcher cimport (
@@ -38,8 +38,8 @@ from fastkv._core.redis.connection.multi_queue cimport MultiQueue
 from fastkv._core.redis.connection.pipeline cimport EMPTY, JOINED, Pipeline, STOPPED
 from fastkv._core.redis.connection.pop_tickets cimport Deliveries
 from fastkv._core.redis.context cimport Command, LOCAL, POPS, RUNS_SCRIPT
-from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.slices cimport is_option
+from fastkv._core.redis.encoding.reply cimport Reply
+from fastkv._core.redis.encoding.slices cimport is_option
 
 from fastkv._core.frontend.resp import RespProtocolError
 

@@ -9,7 +9,7 @@ from libc.string cimport memcpy
 
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
 from fastkv._core.internal_key cimport Key, key_bytes
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 
 from fastkv._core.redis.errors import NOT_AN_INTEGER, NOT_A_FLOAT, ReplyError

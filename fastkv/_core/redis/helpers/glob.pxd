@@ -1,6 +1,6 @@
 # Redis glob patterns. See glob.pyx.
 
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 
 # Return whether the text matches the pattern, and count the work towards the request's duration.

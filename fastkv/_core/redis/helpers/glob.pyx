@@ -7,7 +7,7 @@ steps are counted.
 
 from libc.stdint cimport uint8_t
 
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 cdef enum:
     STEPS_PER_WORK = 64

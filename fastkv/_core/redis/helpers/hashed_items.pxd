@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uint8_t
 
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
 

@@ -2,13 +2,13 @@
 
 from libc.stdint cimport uint8_t
 
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, HASH_BYTES, hashed, open_collection, with_hash
 from fastkv._core.redis.collections.field_order cimport discard_in_order
 from fastkv._core.redis.collections.hash_fields cimport delete_field, is_expired
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.slices cimport borrow, skip
+from fastkv._core.redis.encoding.slices cimport borrow, skip
 
 
 cdef int write_name(Context c, bytes key) except -1:

@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t, uint16_t, uint32_t, uint8_t
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, open_collection
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.helpers.arguments cimport NO_WAIT, to_integer

@@ -1,7 +1,7 @@
 from collections.abc import Callable
 from typing import final
 
-from fastkv._core.redis.workspace import Pages
+from fastkv._core.redis.staging.workspace import Pages
 from fastkv.rdb.target import Target
 
 def is_unportable_stream(head: bytes, pages: Pages) -> bool: ...

@@ -28,8 +28,8 @@ from fastkv._core.redis.collections.tree_node cimport Node, corrupt
 from fastkv._core.redis.commands.stream_state cimport (
     ID_BYTES, NODE_ENTRIES, Consumer, Group, Id, Pending, Span, Stream, as_stream, decode_id, unpack_fields,
 )
-from fastkv._core.redis.slices cimport borrow, skip
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.encoding.slices cimport borrow, skip
+from fastkv._core.redis.staging.workspace cimport Pages
 from fastkv._core.state.field_timers cimport first_field_deadline
 from fastkv._core.state.pages cimport store_big_endian
 from fastkv._core.unix_time cimport shift_time

@@ -1,7 +1,7 @@
 # Finds the bulk strings and doubles in the engine's own replies. See reply_strings.pyx.
 
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 
 # All of these count their work towards the request's duration, and so may pause.

@@ -9,8 +9,8 @@ from libc.string cimport memchr
 from fastkv._core.decimal cimport read_strict_decimal
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.invariant cimport invariant
-from fastkv._core.redis.slices cimport skip
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.encoding.slices cimport skip
+from fastkv._core.redis.staging.workspace cimport Pages
 
 
 cdef bint next_string(Pages pages, Key* resp, Key* string) except -1:

@@ -5,13 +5,13 @@ from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 
 from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport HASH_BYTES, scan_hashed
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.helpers.arguments cimport format_integer, to_cursor, to_integer
 from fastkv._core.redis.helpers.glob cimport matches
-from fastkv._core.redis.slices cimport is_option
+from fastkv._core.redis.encoding.slices cimport is_option
 
 import array
 

@@ -1,6 +1,6 @@
 # Sorting within a request's limits. See sorting.pyx.
 
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 
 # Return the rows in ascending order. The given list may be reordered.

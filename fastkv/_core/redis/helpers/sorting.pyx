@@ -2,7 +2,7 @@
 
 from fastkv._core.fiber cimport sort_in_steps
 from fastkv._core.limits cimport Limit
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 cdef enum:
     WORK_PER_ROW = 4

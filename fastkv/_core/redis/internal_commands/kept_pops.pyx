@@ -19,20 +19,20 @@ cimport cython
 from libc.stdint cimport uint8_t
 
 from fastkv._core.codes cimport KeyType, Status
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, POPS_ELEMENTS, POPS_LEFT, POPS_MEMBERS, POPS_RIGHT
 from fastkv._core.redis.helpers.reply_strings cimport read_strings
-from fastkv._core.redis.slices cimport borrow
-from fastkv._core.redis.workspace cimport Pages, Value
+from fastkv._core.redis.encoding.slices cimport borrow
+from fastkv._core.redis.staging.workspace cimport Pages, Value
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.shards.slots cimport Slots, UNCHECKED
 
 import logging
 
 from fastkv._core.redis.errors import Abort
-from fastkv._core.redis.key_specs import ONE_KEY
-from fastkv._core.redis.requests import decode_list, encode_list
+from fastkv._core.redis.declarations.key_specs import ONE_KEY
+from fastkv._core.redis.encoding.requests import decode_list, encode_list
 from fastkv._core.state.views.read_view import decode_items
 
 log = logging.getLogger(__name__)

@@ -1,4 +1,4 @@
-"""The internal command that records login tokens (`service/logins.py`). It is not in the command table.
+"""The internal command that records login tokens (`service/access/logins.py`). It is not in the command table.
 
     RENEW_LOGINS now logins group       `now` is the cluster time in decimal, and `logins` is like a record
 

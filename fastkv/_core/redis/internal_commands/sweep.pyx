@@ -5,7 +5,7 @@
 
 from fastkv._core.codes cimport Status
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.slices cimport borrow
+from fastkv._core.redis.encoding.slices cimport borrow
 from fastkv._core.state.shards.slots cimport Slots, UNCHECKED, hash_slot
 
 from fastkv._core.internal_key import internal_range

@@ -1,7 +1,7 @@
 from collections.abc import Iterator
 from typing import final
 
-from fastkv._core.redis.workspace import Pages
+from fastkv._core.redis.staging.workspace import Pages
 
 MAX_DEPTH: int
 

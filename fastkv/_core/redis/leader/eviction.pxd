@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.staging.workspace cimport Workspace
 from fastkv._core.state.keyspace cimport Keyspace
 
 

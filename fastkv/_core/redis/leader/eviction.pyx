@@ -15,8 +15,8 @@ from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
-from fastkv._core.redis.slices cimport borrow, nothing
-from fastkv._core.redis.workspace cimport Value, id_of
+from fastkv._core.redis.encoding.slices cimport borrow, nothing
+from fastkv._core.redis.staging.workspace cimport Value, id_of
 from fastkv._core.state.capacity.quotas cimport ALLKEYS_LRU, CLUSTER, Quotas, VOLATILE_LRU, VOLATILE_TTL
 from fastkv._core.state.changes.key_events cimport EVENT_EVICTED
 from fastkv._core.state.digest cimport digest_bytes

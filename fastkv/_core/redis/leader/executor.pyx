@@ -18,9 +18,9 @@ from fastkv._core.redis.leader.eviction cimport Evictor
 from fastkv._core.redis.leader.field_expiry cimport FieldExpiry
 from fastkv._core.redis.leader.garbage cimport GarbageCollector
 from fastkv._core.redis.leader.overlay cimport Overlay
-from fastkv._core.redis.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
-from fastkv._core.redis.slices cimport borrow
-from fastkv._core.redis.workspace cimport DELETE_EXPIRED, NO_ENTRIES, Value, Workspace
+from fastkv._core.redis.encoding.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
+from fastkv._core.redis.encoding.slices cimport borrow
+from fastkv._core.redis.staging.workspace cimport DELETE_EXPIRED, NO_ENTRIES, Value, Workspace
 from fastkv._core.state.effects cimport EFFECTS_HEADER_BYTES
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH

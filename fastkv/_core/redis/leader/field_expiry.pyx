@@ -10,7 +10,7 @@ from fastkv._core.redis.collections.collection cimport Collection, open_collecti
 from fastkv._core.redis.collections.hash_fields cimport SCHEDULE, count_expired, delete_field
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.leader.garbage cimport GarbageCollector
-from fastkv._core.redis.workspace cimport Value, Workspace
+from fastkv._core.redis.staging.workspace cimport Value, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_HEXPIRED
 from fastkv._core.state.field_timers cimport DEADLINE_BYTES, timer_deadline, timers_from
 from fastkv._core.state.shards.slots cimport UNCHECKED

@@ -1,6 +1,6 @@
 # The deletion of the pages of deleted collections. See garbage.pyx.
 
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.staging.workspace cimport Workspace
 
 
 cdef class GarbageCollector:

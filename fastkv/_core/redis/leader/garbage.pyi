@@ -1,4 +1,4 @@
-from fastkv._core.redis.workspace import Workspace
+from fastkv._core.redis.staging.workspace import Workspace
 
 class GarbageCollector:
     def __init__(self, workspace: Workspace) -> None: ...

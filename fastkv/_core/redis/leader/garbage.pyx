@@ -10,9 +10,9 @@ a marker is deleted only after a scan has found no more pages, so a new leader s
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint64_t
 
-from fastkv._core.redis.changes cimport DELETED, new_change
-from fastkv._core.redis.slices cimport borrow, empty
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.staging.changes cimport DELETED, new_change
+from fastkv._core.redis.encoding.slices cimport borrow, empty
+from fastkv._core.redis.staging.workspace cimport Workspace
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, PRIVATE_PREFIX_BYTES, last_page, load_big_endian, page_key
 

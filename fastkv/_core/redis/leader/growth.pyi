@@ -1,7 +1,7 @@
 from enum import IntEnum
 from typing import final
 
-from fastkv._core.redis.workspace import Workspace
+from fastkv._core.redis.staging.workspace import Workspace
 
 class DiskState(IntEnum):
     DISK_FREE = 0

@@ -14,8 +14,8 @@ from libc.string cimport memchr, memcpy, memset
 from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.internal_key cimport ESCAPE_BYTES, Key, db_of, to_user
-from fastkv._core.redis.changes cimport Change, DELETED, contents_of, data_of, key_of
-from fastkv._core.redis.workspace cimport NO_ENTRIES, Workspace, id_of
+from fastkv._core.redis.staging.changes cimport Change, DELETED, contents_of, data_of, key_of
+from fastkv._core.redis.staging.workspace cimport NO_ENTRIES, Workspace, id_of
 from fastkv._core.state.capacity.quotas cimport CLUSTER
 from fastkv._core.state.effects cimport Effect, read_effect
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, is_private, load_big_endian

@@ -4,7 +4,7 @@ cimport cython
 from libc.stdint cimport uint64_t
 
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.staging.workspace cimport Workspace
 
 
 @cython.final

@@ -2,7 +2,7 @@ from typing import final
 
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.redis.leader.growth import GrowthLimiter
-from fastkv._core.redis.workspace import Workspace
+from fastkv._core.redis.staging.workspace import Workspace
 
 @final
 class Overlay:

@@ -23,10 +23,10 @@ from fastkv._core.log.txn_codec cimport (
     Compare, Step, TxnHeader, read_command_step, read_compare, read_entry, read_step, read_txn_header,
 )
 from fastkv._core.operations cimport Argument, Command, Operation, has_key
-from fastkv._core.redis.changes cimport UNKNOWN, new_change
+from fastkv._core.redis.staging.changes cimport UNKNOWN, new_change
 from fastkv._core.redis.leader.growth cimport GrowthLimiter
-from fastkv._core.redis.slices cimport empty
-from fastkv._core.redis.workspace cimport NO_ENTRIES, OTHER_ENTRIES, OWN_ENTRIES, Workspace
+from fastkv._core.redis.encoding.slices cimport empty
+from fastkv._core.redis.staging.workspace cimport NO_ENTRIES, OTHER_ENTRIES, OWN_ENTRIES, Workspace
 
 from collections import deque
 

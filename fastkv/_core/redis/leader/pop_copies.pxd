@@ -4,9 +4,9 @@ cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.redis.staging.workspace cimport Workspace
 from fastkv._core.state.changes.history cimport HistoryPosition
 
 

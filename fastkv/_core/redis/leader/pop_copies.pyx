@@ -35,15 +35,15 @@ from fastkv._core.internal_key cimport Key, db_of, key_bytes, to_user
 from fastkv._core.invariant cimport invariant
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport is_collection, record_mod_revision, record_type, record_value
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.changes cimport DELETED, EDITED, WRITTEN, new_change
-from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.staging.changes cimport DELETED, EDITED, WRITTEN, new_change
+from fastkv._core.redis.declarations.command_table cimport find_command
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.helpers.pops cimport COPY_HEADER_BYTES, UNDO_ZADD
 from fastkv._core.redis.helpers.reply_strings cimport count_strings, read_strings, skip_strings
-from fastkv._core.redis.requests cimport TICKETS_PER_GROUP
-from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing, skip
-from fastkv._core.redis.workspace cimport OTHER_ENTRIES, Value, Workspace
+from fastkv._core.redis.encoding.requests cimport TICKETS_PER_GROUP
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, empty, nothing, skip
+from fastkv._core.redis.staging.workspace cimport OTHER_ENTRIES, Value, Workspace
 from fastkv._core.state.changes.deleted_ranges cimport DeletedRanges
 from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.changes.history_records cimport next_record, notification_of
@@ -56,7 +56,7 @@ import logging
 import struct
 
 from fastkv._core.redis.errors import Abort, NeedsDrain
-from fastkv._core.redis.requests import decode_list
+from fastkv._core.redis.encoding.requests import decode_list
 from fastkv._core.state.views.read_view import decode_items
 
 log = logging.getLogger(__name__)

@@ -8,7 +8,7 @@ from libc.string cimport memchr, memcpy, strlen
 from fastkv._core.decimal cimport write_decimal
 from fastkv._core.redis.lua.capi cimport BOOLEAN, NIL, NUMBER, STRING, State, TABLE, lua
 from fastkv._core.redis.lua.limits cimport BYTES_PER_WORK, Vm, extend, pop, put, put_byte, spend
-from fastkv._core.redis.reply cimport format_double
+from fastkv._core.redis.encoding.reply cimport format_double
 
 cdef enum:
     MAX_DEPTH = 1000

@@ -3,12 +3,12 @@
 cimport cython
 
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.lua.capi cimport Function
 from fastkv._core.redis.lua.limits cimport Vm
 from fastkv._core.redis.lua.script_slots cimport ScriptSlots
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Pages
 
 
 # What the functions that Lua calls know about the current compilation or script. All pointers are borrowed.

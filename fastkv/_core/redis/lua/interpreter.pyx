@@ -9,8 +9,8 @@ from fastkv._core.frontend.acl cimport Denial
 from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.declarations.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.lua.binary cimport open_bit, open_struct
 from fastkv._core.redis.lua.capi cimport (
@@ -24,8 +24,8 @@ from fastkv._core.redis.lua.limits cimport (
     compile_text, define, open_vm, put, release_text, run_limited, spend, vm_of,
 )
 from fastkv._core.redis.lua.sandbox cimport ERROR_HANDLER, GLOBAL_VALUES, open_standard_libraries, protect_globals
-from fastkv._core.redis.reply cimport format_double
-from fastkv._core.redis.workspace cimport Pages, Workspace
+from fastkv._core.redis.encoding.reply cimport format_double
+from fastkv._core.redis.staging.workspace cimport Pages, Workspace
 from fastkv._core.state.keyspace cimport Keyspace
 
 import hashlib

@@ -2,7 +2,7 @@
 
 cimport cython
 
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Command, Context
 
 

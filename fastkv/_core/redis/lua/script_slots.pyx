@@ -7,9 +7,9 @@ refusal rolls the script back: a split can make any script fail that uses two sl
 cimport cython
 
 from fastkv._core.codes cimport Status
-from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Command, Context
-from fastkv._core.redis.declared_slot cimport declared_slot
+from fastkv._core.redis.declarations.declared_slot cimport declared_slot
 from fastkv._core.state.shards.slots cimport MANY_SLOTS, NO_SLOT
 
 from fastkv._core.redis.errors import Abort

@@ -11,7 +11,7 @@ from typing import Any
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.key_set import EVERY_DB
 from fastkv._core.log.command import prefix_end
-from fastkv._core.redis.command_spec import CATEGORIES
+from fastkv._core.redis.declarations.command_spec import CATEGORIES
 from fastkv.api.redis.acl.acl_rules import EVERY_KEY, as_in_redis, denied_commands, right_of
 from fastkv.api.redis.command_table import Command, with_engine_subcommands
 from fastkv.api.redis.commands.command_flags import categories_of

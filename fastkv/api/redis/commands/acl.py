@@ -8,8 +8,8 @@ from itertools import filterfalse, islice
 
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
-from fastkv._core.redis.command_spec import CATEGORIES, CONTAINER, Spec
 from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.declarations.command_spec import CATEGORIES, CONTAINER, Spec
 from fastkv.api.redis.acl.acl_rules import Selector, denied_commands, escape_name, right_of, selectors_of
 from fastkv.api.redis.command_table import Command, find, help_command, unsupported, with_engine_subcommands
 from fastkv.api.redis.commands import acl_changes
@@ -21,7 +21,7 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.replies import OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 from fastkv.kv.auth import ADMIN, AuthDocument, Role, User
-from fastkv.service.slices import in_chunks, pause
+from fastkv.service.requests.slices import in_chunks, pause
 
 Table = Mapping[bytes, Command]
 

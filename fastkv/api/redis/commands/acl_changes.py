@@ -17,7 +17,7 @@ from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import Session
 from fastkv.kv.auth import PASSWORD_NOT_FOUND, AuthDocument
-from fastkv.service.slices import CHUNK_ITEMS, in_chunks, pause
+from fastkv.service.requests.slices import CHUNK_ITEMS, in_chunks, pause
 from fastkv.wire.access import describe_unreached
 from fastkv.wire.client import CONCURRENT_CHANGE
 

@@ -7,7 +7,7 @@ from typing import Any
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.session import Session
-from fastkv.service.slices import in_chunks
+from fastkv.service.requests.slices import in_chunks
 
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 

@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.command_spec import Spec
-from fastkv._core.redis.requests import Unexecuted
+from fastkv._core.redis.declarations.command_spec import Spec
+from fastkv._core.redis.encoding.requests import Unexecuted
 from fastkv.api.redis.acl.acl_rules import escape_name
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import Command
@@ -23,7 +23,7 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, VerbatimString, printable
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.net.peer_address import format_address
-from fastkv.service.slices import in_chunks
+from fastkv.service.requests.slices import in_chunks
 from fastkv.wire.peer_requests import ClientCommand, PeerReply
 
 TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")

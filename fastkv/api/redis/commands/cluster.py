@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.command_spec import CONTAINER, Spec
+from fastkv._core.redis.declarations.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command, help_command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.limits import ReplyBudget
@@ -22,8 +22,8 @@ from fastkv.api.redis.topology.other_shards import describe_others
 from fastkv.api.redis.topology.shard import Shard, ShardNode, describe_shard, last_primary
 from fastkv.api.redis.topology.slots import check_slot
 from fastkv.model.shard_map import SLOT_COUNT, format_slots, ranges_of, slot_of
-from fastkv.service.results import Page
-from fastkv.service.slices import pause
+from fastkv.service.requests.results import Page
+from fastkv.service.requests.slices import pause
 from fastkv.wire.requests import Range
 
 PAGE_KEYS = 1000

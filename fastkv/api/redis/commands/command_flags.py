@@ -1,6 +1,6 @@
 """A command's flags and ACL categories: those that its `Spec` states, and those that follow from its declaration."""
 
-from fastkv._core.redis.command_spec import CATEGORIES, FLAGS
+from fastkv._core.redis.declarations.command_spec import CATEGORIES, FLAGS
 from fastkv.api.redis.command_table import Command
 
 GROUP_CATEGORIES = {"generic": "keyspace", "sorted-set": "sortedset", "transactions": "transaction"}

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 
-from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.context import CommandTrait
-from fastkv._core.redis.key_specs import NO_KEYS, CountedKeys, RadiusKeys, SortKeys, StreamKeys
+from fastkv._core.redis.declarations.command_spec import Spec
+from fastkv._core.redis.declarations.key_specs import NO_KEYS, CountedKeys, RadiusKeys, SortKeys, StreamKeys
 from fastkv.api.redis.command_table import Command, find, subcommands_of, with_engine_subcommands
 from fastkv.api.redis.commands.arguments import encode_array, select_known
 from fastkv.api.redis.commands.command_flags import categories_of, flags_of

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.command_spec import CONTAINER, Spec
+from fastkv._core.redis.declarations.command_spec import CONTAINER, Spec
 from fastkv._core.state.capacity.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64

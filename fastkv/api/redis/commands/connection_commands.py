@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv.api.redis.acl.denial_log import Denial
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import parse_int64
@@ -11,9 +11,9 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session
 from fastkv.api.redis.topology import proxied
-from fastkv.service.authentication import RETRYABLE_FAILURES
-from fastkv.service.principal import ANONYMOUS, UNRESTRICTED
-from fastkv.service.slices import SMALL_STEPS, pause
+from fastkv.service.access.authentication import RETRYABLE_FAILURES
+from fastkv.service.access.principal import ANONYMOUS, UNRESTRICTED
+from fastkv.service.requests.slices import SMALL_STEPS, pause
 from fastkv.support.redaction import HIDDEN
 from fastkv.version import REDIS_VERSION
 from fastkv.wire.credentials import encode_plain

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 
 from fastkv._core.codes import Status
 from fastkv._core.limits import max_changed_keys
-from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.commands.databases import DIRECT_FLUSH
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
@@ -18,9 +18,9 @@ from fastkv.api.redis.service_call import call_service, to_reply, try_service
 from fastkv.api.redis.session import Session
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError, error_for
-from fastkv.service.command_request import CommandRequest
-from fastkv.service.paged_deletion import Patience, delete_in_batches
-from fastkv.service.results import Page, TxnResult, WriteResult
+from fastkv.service.requests.command_request import CommandRequest
+from fastkv.service.requests.paged_deletion import Patience, delete_in_batches
+from fastkv.service.requests.results import Page, TxnResult, WriteResult
 from fastkv.wire.requests import Delete, DeleteRange, Range, Txn
 
 FIRST_KEY = b"\0"

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.command_spec import CONTAINER, Spec
+from fastkv._core.redis.declarations.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command, help_command
 from fastkv.api.redis.commands.arguments import parse_int64, select_known
 from fastkv.api.redis.diagnostics.monitor import PERMISSION

@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
-from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.connection.client_state import ClientState
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.command_table import Command
@@ -19,7 +19,7 @@ from fastkv.api.redis.replies import Reply, VerbatimString
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.service.maintenance import describe_quotas
 from fastkv.service.node_service import NodeService
-from fastkv.service.request_metrics import REDIS_ROWS
+from fastkv.service.reports.request_metrics import REDIS_ROWS
 from fastkv.version import REDIS_VERSION, __version__
 
 Fields = Mapping[str, object]

@@ -19,12 +19,12 @@ from contextlib import nullcontext, suppress
 from typing import NamedTuple
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.argument_list import Arguments
-from fastkv._core.redis.command_spec import Spec
-from fastkv._core.redis.declared_slot import declared_slot
+from fastkv._core.redis.declarations.command_spec import Spec
+from fastkv._core.redis.declarations.declared_slot import declared_slot
+from fastkv._core.redis.declarations.key_specs import NO_KEYS
+from fastkv._core.redis.encoding.argument_list import Arguments
+from fastkv._core.redis.encoding.requests import decode_list
 from fastkv._core.redis.errors import CROSS_SLOT, DISCARDED
-from fastkv._core.redis.key_specs import NO_KEYS
-from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis.command_table import Command, find, with_session
 from fastkv.api.redis.commands import tracking
 from fastkv.api.redis.commands.cluster import is_primary, redirect_watch
@@ -35,8 +35,8 @@ from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import Session
 from fastkv.api.redis.topology.slots import wait_for_subscribers
 from fastkv.api.redis.watched_keys import WatchedKeys
-from fastkv.service.command_request import CommandRequest
-from fastkv.service.slices import SMALL_STEPS, pause
+from fastkv.service.requests.command_request import CommandRequest
+from fastkv.service.requests.slices import SMALL_STEPS, pause
 
 QUEUED = SimpleString("QUEUED")
 

@@ -6,7 +6,7 @@ A replica accepts writes too, so clients that connect to it directly must not re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.commands.sentinel import listed_replicas

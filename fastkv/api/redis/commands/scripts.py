@@ -8,16 +8,16 @@ does after a restart, and the client then sends the source.
 from collections.abc import Sequence
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.command_spec import Spec
 from fastkv._core.redis.commands.scripting import LOAD_SCRIPT
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import encode_array, is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.scripts.script_sharing import CHANNEL, MAX_FETCHES
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
-from fastkv.service.command_request import CommandRequest
-from fastkv.service.slices import in_chunks
+from fastkv.service.requests.command_request import CommandRequest
+from fastkv.service.requests.slices import in_chunks
 
 
 async def load(session: Session, arguments: Sequence[bytes]) -> Reply:

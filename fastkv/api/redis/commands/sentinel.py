@@ -7,7 +7,7 @@ master or a replica. The master's name is the cluster name. `master` chooses it,
 import logging
 from collections.abc import Mapping, Sequence
 
-from fastkv._core.redis.command_spec import CONTAINER, Spec
+from fastkv._core.redis.declarations.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, Reply, SimpleString
 from fastkv.api.redis.session import Session

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from fastkv._core.redis.command_spec import CONTAINER, Spec
+from fastkv._core.redis.declarations.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.replies import CommandError, Reply

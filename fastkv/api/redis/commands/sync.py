@@ -16,7 +16,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv.api.binary.backup_sender import STALLED_S, BackupServer
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
@@ -26,7 +26,7 @@ from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printabl
 from fastkv.api.redis.session import Session
 from fastkv.rdb.lost_keys import INVENTORY_OPTION, LOST_KEYS_OPTION, Divergence
 from fastkv.rdb.target import normalize_target, parse_target
-from fastkv.service.slices import pause
+from fastkv.service.requests.slices import pause
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
 
 log = logging.getLogger(__name__)

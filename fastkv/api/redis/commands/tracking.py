@@ -4,14 +4,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise
 
-from fastkv._core.redis.command_spec import Spec
+from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.messaging.tracker import Tracker, TrackingMode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, ReplySet, printable
 from fastkv.api.redis.session import Session
-from fastkv.service.slices import SMALL_STEPS, pause
+from fastkv.service.requests.slices import SMALL_STEPS, pause
 
 PREFIXES_SHARE = 32
 """A client's prefixes may take this fraction of a request's memory. They are sorted without a pause."""

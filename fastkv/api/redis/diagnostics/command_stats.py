@@ -5,7 +5,7 @@ from collections import Counter, defaultdict, deque
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.request_metrics import RequestStats
-from fastkv.service.request_metrics import REDIS_ROWS, REQUEST_BOUNDS_S, Distribution, RequestMetrics
+from fastkv.service.reports.request_metrics import REDIS_ROWS, REQUEST_BOUNDS_S, Distribution, RequestMetrics
 
 PREFIX = "redis_"
 

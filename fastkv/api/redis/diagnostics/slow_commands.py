@@ -4,8 +4,8 @@ import re
 from collections.abc import Sequence
 from itertools import takewhile
 
-from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.connection.activity import SLOW_ARGUMENT_BYTES
+from fastkv._core.redis.declarations.command_table import COMMANDS
 from fastkv.codec import escape_bytes
 from fastkv.service.diagnostics import latency
 from fastkv.service.diagnostics.slow_log import SlowClient, logged_key

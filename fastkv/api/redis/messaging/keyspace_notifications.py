@@ -23,8 +23,8 @@ from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
 from fastkv.api.redis.session import Session
 from fastkv.codec import escape_bytes
-from fastkv.service.results import Events, Failure
-from fastkv.service.trial import Finding, describe_client
+from fastkv.service.requests.results import Events, Failure
+from fastkv.service.shards.trial import Finding, describe_client
 from fastkv.wire.requests import Watch
 
 NOTIFICATION_PREFIX = b"__key"

@@ -17,10 +17,10 @@ from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.marks import mark
 from fastkv._core.operations import KeyAccess
-from fastkv._core.redis.command_spec import CONTAINER, Spec
 from fastkv._core.redis.connection.client_state import MessageRoute
+from fastkv._core.redis.declarations.command_spec import CONTAINER, Spec
+from fastkv._core.redis.declarations.key_specs import ALL_KEYS
 from fastkv._core.redis.helpers.glob import literal_prefix
-from fastkv._core.redis.key_specs import ALL_KEYS
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
@@ -34,7 +34,7 @@ from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push,
 from fastkv.api.redis.session import Session
 from fastkv.api.redis.topology.sentinel_events import EVENT_NAMES
 from fastkv.api.redis.topology.slots import check_slot, wait_for_subscribers
-from fastkv.service.slices import SMALL_STEPS, in_chunks, pause
+from fastkv.service.requests.slices import SMALL_STEPS, in_chunks, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 
 BACKPRESSURE_POLL_S = 0.005

@@ -19,7 +19,7 @@ from fastkv._core.redis.helpers.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.messaging.pattern_index import PatternIndex
 from fastkv.api.redis.replies import Push, encode
-from fastkv.service.slices import SMALL_STEPS, run_in_slices
+from fastkv.service.requests.slices import SMALL_STEPS, run_in_slices
 from fastkv.wire.peer_requests import SubscriptionKind
 
 log = logging.getLogger(__name__)

@@ -10,7 +10,7 @@ from functools import partial
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.messaging.subscription_starts import WAIT_S, SubscriptionStarts
 from fastkv.service.node_service import NodeService
-from fastkv.service.results import Failure
+from fastkv.service.requests.results import Failure
 
 RETRY_S = 0.05
 

@@ -15,8 +15,8 @@ from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.messaging.pattern_index import ENTRY_BYTES, PatternIndex
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.replies import CommandError
-from fastkv.service.peer_requests import PeerRequests
-from fastkv.service.slices import SMALL_STEPS
+from fastkv.service.cluster.peer_requests import PeerRequests
+from fastkv.service.requests.slices import SMALL_STEPS
 from fastkv.wire.peer_requests import PeerReply, SubscriberCount, SubscriptionKind, SyncCounts, UpdateCounts
 
 log = logging.getLogger(__name__)

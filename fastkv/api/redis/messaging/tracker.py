@@ -12,12 +12,12 @@ from typing import Protocol
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.connection.client_state import ClientState
 from fastkv._core.redis.connection.redis_connection import RedisConnection
-from fastkv._core.redis.requests import ClientFlag
+from fastkv._core.redis.encoding.requests import ClientFlag
 from fastkv._core.state.changes.changed_keys import find_prefix
 from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.replies import Push, encode
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 
 CHANNEL = b"__redis__:invalidate"
 MAX_PENDING_KEYS = 1000

@@ -9,7 +9,7 @@ import asyncio
 import time
 
 from fastkv._core.redis.commands.scripting import Scripts
-from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.cluster.peer_requests import PeerRequests
 from fastkv.wire.peer_requests import FlushScripts, PeerReply
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from fastkv._core.codes import Status
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv.api.redis.scripts.script_flushes import ScriptFlushes
-from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.cluster.peer_requests import PeerRequests
 from fastkv.wire.peer_requests import SHA_BYTES, FetchScript, PeerReply
 
 CHANNEL = b"\0scripts"

@@ -1,4 +1,4 @@
-"""The addresses that Sentinel and the cluster protocol announce to Redis clients; see `service.advertised`."""
+"""The addresses that Sentinel and the cluster protocol announce to Redis clients; see `service.cluster.advertised`."""
 
 import hashlib
 from typing import Literal
@@ -6,7 +6,7 @@ from typing import Literal
 from fastkv.config import HostPort, NodeConfig, parse_host_port
 from fastkv.model.shard_map import Endpoints
 from fastkv.node import Member, NodeStatus
-from fastkv.service.advertised import advertised_address, report_of
+from fastkv.service.cluster.advertised import advertised_address, report_of
 
 
 def peer_address(config: NodeConfig, status: NodeStatus, node_id: str) -> HostPort:

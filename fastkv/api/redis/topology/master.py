@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from fastkv.api.redis.topology.discovery import port_address, redis_address
 from fastkv.config import HostPort, NodeConfig
 from fastkv.node import NodeState, NodeStatus
-from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.cluster.peer_requests import PeerRequests
 
 REPORT_FIELD = "sentinel"
 CONFIRMATION_S = 0.25

@@ -9,7 +9,7 @@ import argon2
 import pytest
 
 from fastkv.api.redis.commands import acl_changes
-from fastkv.service import authentication
+from fastkv.service.access import authentication
 from tests.api.redis.client import OK, Client, parse
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.api.redis.served import Served

@@ -7,7 +7,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv.node.requests import recent_reads
-from fastkv.service.slices import SMALL_STEPS
+from fastkv.service.requests.slices import SMALL_STEPS
 from fastkv.wire.peer_requests import PeerReply
 from tests.api.redis.client import END
 from tests.api.redis.real_redis import RealRedis, installed

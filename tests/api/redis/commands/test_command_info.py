@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from fastkv._core.redis.command_spec import Subcommands
+from fastkv._core.redis.declarations.command_spec import Subcommands
 from fastkv.api.redis.command_table import with_engine_subcommands
 from fastkv.api.redis.dispatch import COMMANDS
 from tests.api.redis.real_redis import REDIS_8, RealRedis, installed

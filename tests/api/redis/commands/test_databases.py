@@ -12,8 +12,8 @@ from fastkv._core.codes import Status
 from fastkv.api.redis.commands import databases
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.session import Session
-from fastkv.service import paged_deletion
-from fastkv.service.results import Failure
+from fastkv.service.requests import paged_deletion
+from fastkv.service.requests.results import Failure
 from tests.api.redis.client import OK, Client, parse, scanned, store
 from tests.api.redis.served import Served
 from tests.framework.clients import redis_client
@@ -108,7 +108,7 @@ def test_a_flush_in_batches_outlives_its_scan(served, conn, monkeypatch):
     store(conn, list("abcdefghij"))
     monkeypatch.setattr(paged_deletion, "MAX_KEYS_PER_ENTRY", 3)
     monkeypatch.setattr(databases._SessionStore, "delete", delete_slowly)
-    monkeypatch.setattr("fastkv.service.scans.remaining_scan", lambda *_: None)      # the history has moved on
+    monkeypatch.setattr("fastkv.service.requests.scans.remaining_scan", lambda *_: None)      # the history has moved on
     served.node.wait(databases._flush_in_batches(served.session(conn), [0]))
     assert conn("dbsize") == 0
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fastkv.service.request_metrics import Distribution
+from fastkv.service.reports.request_metrics import Distribution
 from tests.api.redis.client import OK
 from tests.reference.resp import encode
 

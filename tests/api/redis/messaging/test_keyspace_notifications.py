@@ -6,8 +6,8 @@ from contextlib import closing
 from fastkv._core.state.changes.history import Cause
 from fastkv._core.state.changes.key_events import EVENT_NAMES
 from fastkv.api.redis.replies import encode
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.results import Events, Failure
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.requests.results import Events, Failure
 from fastkv.wire.requests import Watch
 from tests.api.redis.real_redis import RealRedis, installed
 

@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import closing
 
-from fastkv.service import peer_requests
+from fastkv.service.cluster import peer_requests
 from fastkv.wire.peer_requests import DeliverMessages, PeerReply
 from tests.api.redis.client import OK
 from tests.api.redis.served import Served

@@ -9,7 +9,7 @@ from fastkv.api.redis.messaging import pubsub_registry
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL
 from fastkv.api.redis.replies import encode
 from fastkv.chaos.local.polling import PATIENCE_S
-from fastkv.service import slices
+from fastkv.service.requests import slices
 from tests.api.redis.client import parse
 from tests.marks import expect_mark
 

@@ -12,10 +12,10 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts, SubscriberCounts
 from fastkv.api.redis.replies import CommandError
 from fastkv.model.capabilities import Capabilities, capabilities_of
-from fastkv.service import peer_requests
-from fastkv.service.peer_requests import PeerRequests
-from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.slices import SMALL_STEPS
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.cluster import peer_requests
+from fastkv.service.cluster.peer_requests import PeerRequests
+from fastkv.service.requests.slices import SMALL_STEPS
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.peer_requests import SubscriptionKind
 

@@ -19,7 +19,7 @@ from fastkv._core.redis.collections.collection import (
 )
 from fastkv._core.redis.collections.tree_node import CorruptCollection
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter
-from fastkv._core.redis.workspace import Pages
+from fastkv._core.redis.staging.workspace import Pages
 from fastkv._core.state.apply import Table
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.store import StoreMeta

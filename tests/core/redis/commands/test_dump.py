@@ -10,7 +10,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.redis.commands.dump import set_dump_target
 from fastkv.rdb.target import parse_target
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from tests.core.redis.differential import Comparison, installed, kind_only, parse, unordered, unordered_pairs
 from tests.core.redis.key_commands import KEYS, TIMES, expiry_command, moment, other_type
 from tests.core.redis.local import LocalEngine, words

@@ -6,7 +6,7 @@ import pytest
 
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.frontend.acl import Grants
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from tests.api.redis.real_redis import both_installed, redis_7_0
 from tests.core.redis.differential import DATABASES, Comparison, Parsed, kind_only, parse
 from tests.core.redis.local import LocalEngine

@@ -7,7 +7,7 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
 from fastkv._core.redis.commands.databases import cursor_for
 from fastkv._core.state.store.store_lookup import WouldBlock
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from tests.core.redis.differential import installed, kind_only, parse, unordered
 from tests.core.redis.key_commands import KEYS, TIMES, expiry_command, other_type
 from tests.core.redis.local import LocalEngine, words

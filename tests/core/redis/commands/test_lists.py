@@ -4,7 +4,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from tests.core.redis.arguments import disturb, element, elements, integer, key, keys, options
 from tests.core.redis.differential import installed, parse
 from tests.core.redis.local import LocalEngine, words

@@ -6,10 +6,10 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.redis import workspace
 from fastkv._core.redis.commands import scripting
+from fastkv._core.redis.staging import workspace
 from fastkv._core.state.store.store_lookup import WouldBlock
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from tests.core.redis.differential import installed, parse
 from tests.core.redis.local import LocalEngine, words
 

@@ -8,7 +8,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
-from fastkv.service.principal import Caller
+from fastkv.service.access.principal import Caller
 from tests.api.redis.real_redis import REDIS_8, RealRedis
 from tests.core.redis.differential import DATABASES, Comparison, Parsed, installed, kind_only, parse
 from tests.core.redis.local import LocalEngine, words

@@ -18,7 +18,7 @@ REMOVAL_IS_IGNORED_AFTER_A_PROMOTION = Edit(
     "if status == Status.REMOVED and membership.promotions and membership.votes",
 )
 STOPS_AT_THE_FIRST_SHARD = Edit("cli/site/failures.py", "self.add(name, error)", "return self.add(name, error) or {}")
-NO_WAIT_FOR_SITES = Edit("service/site_copies.py", "if not has_entry]", "if False]")
+NO_WAIT_FOR_SITES = Edit("service/cluster/site_copies.py", "if not has_entry]", "if False]")
 NO_YIELD = Edit("service/shards/duties.py", "(successors := self._topology.successors):", "(successors := []):")
 
 REVERTS = {

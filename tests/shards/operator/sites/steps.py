@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from fastkv.chaos.local.polling import PATIENCE_S
-from fastkv.service.authentication import hash_token
+from fastkv.service.access.authentication import hash_token
 from tests.framework.clients import binary_client
 from tests.framework.cluster import Node, eventually
 from tests.shards.operator.faults import Fault

@@ -1,0 +1,1 @@
+"""The bytes of requests, arguments and replies."""

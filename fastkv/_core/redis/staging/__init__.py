@@ -1,0 +1,1 @@
+"""The changes that commands have made, until their log entry is applied."""

@@ -1,0 +1,1 @@
+"""The routes for the cluster's state, its members and diagnosis."""

@@ -1,0 +1,1 @@
+"""Requests whose keys are on other shards."""

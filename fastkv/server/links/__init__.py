@@ -1,0 +1,1 @@
+"""The connections to the peers and to other shards."""

@@ -1,0 +1,1 @@
+"""Requests on keys, their typed results, and the limits on long work."""

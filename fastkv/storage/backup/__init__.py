@@ -1,0 +1,1 @@
+"""Backup files, the log archive, and the origin of a restored directory."""
