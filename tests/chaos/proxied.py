@@ -10,6 +10,7 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv.chaos.injection.proxy import Links, Pipe
 from fastkv.chaos.local.polling import until
 from fastkv.chaos.local.ports import free_ports
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
 
 LIMIT_S = 60.0
@@ -92,7 +93,7 @@ class Network:
 
 
 def hello(role: int, own_id: str) -> bytes:
-    return encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(role, own_id, "cluster"))
+    return encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(role, own_id, "cluster", version=PROTOCOL_VERSION))
 
 
 @asynccontextmanager

@@ -50,6 +50,7 @@ from fastkv.client.addresses import parse_endpoints
 from fastkv.client.results import Item
 from fastkv.config.loader import load_file
 from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, RequestError, StorageError
+from fastkv.import_export.formats.charset import open_text
 from fastkv.import_export.formats.detect_format import read_entries
 from fastkv.import_export.records import BadImportError
 from fastkv.import_export.redis.redis_url import parse_url
@@ -314,8 +315,9 @@ def change_rules(data: bytes) -> None:
 
 
 def read_import(data: bytes) -> None:
-    for _ in read_entries(io.TextIOWrapper(io.BytesIO(data), encoding="utf-8", newline="")):
-        pass
+    with open_text(io.BytesIO(data)) as opened:
+        for _ in read_entries(opened):
+            pass
 
 
 def text(read: Callable[[str], object]) -> Callable[[bytes], object]:

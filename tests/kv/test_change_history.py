@@ -159,7 +159,7 @@ def test_readers_wait_for_changes_that_may_still_arrive_and_then_fail(node):
 def test_the_revisions_that_a_promotion_skips_are_not_requested_from_peers(tmp_path):
     with HistoryNode(tmp_path) as node:
         node.apply(put(b"a", b"1"))
-        node.machine._begin_epoch(1)
+        node.machine._begin_timeline(1)
         assert node.history.oldest == node.machine.revision > 1
         assert node.gaps == []
         node.history.restart()      # as after a snapshot
