@@ -11,8 +11,6 @@ machine is suspended. The lease is checked after the state for a read is fixed, 
 read is harmless.
 """
 
-from collections import deque
-
 
 class LeaderLease:
     """The period during which a leader is known to be the only one, within one term."""
@@ -23,7 +21,7 @@ class LeaderLease:
         self._max_ns = max_ns
         self._grants_ns: dict[str, int] = {}
         """The members' latest grants, if they are shorter than `max_ns`."""
-        self._sent: deque[tuple[int, int]] = deque()
+        self._sent: list[tuple[int, int]] = []
         self._until_ns = 0
         self.confirmed_ns = -1
         """When the latest confirmed round was sent; -1 if none was recorded."""
@@ -46,18 +44,22 @@ class LeaderLease:
         """Record the grant in a member's reply to its latest round."""
         if length_ns < self._max_ns:
             self._grants_ns[node_id] = length_ns
-        elif self._grants_ns:
+        elif len(self._grants_ns) > 0:
             self._grants_ns.pop(node_id, None)
 
     def round_confirmed(self, round_number: int, acked_rounds: dict[str, int]) -> None:
         """Extend the lease after a majority has acknowledged a round. `acked_rounds` has each member's latest."""
         sent, length_ns = self._sent, self._max_ns
-        if self._grants_ns:
+        if len(self._grants_ns) > 0:
             grants_ns = [ns for node_id, ns in self._grants_ns.items() if acked_rounds[node_id] >= round_number]
             length_ns = min(grants_ns, default=length_ns)
-        while sent and sent[0][0] <= round_number:
-            self.confirmed_ns = sent.popleft()[1]
-            self._until_ns = max(self._until_ns, self.confirmed_ns + length_ns)
+        self._sent = []
+        for each in sent:
+            if each[0] > round_number:
+                self._sent.append(each)
+            else:
+                self.confirmed_ns = each[1]
+                self._until_ns = max(self._until_ns, self.confirmed_ns + length_ns)
 
     def is_valid(self, now_ns: int) -> bool:
         """Return whether no other node can be the leader at `now_ns`."""

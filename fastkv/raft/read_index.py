@@ -11,8 +11,6 @@ Requests and replies between nodes may be lost, and the requester retries with a
 bounded. A node's later request subsumes its earlier ones, because an index confirmed after them is valid for them too.
 """
 
-from collections import deque
-
 from fastkv.raft import quorum
 from fastkv.raft.membership import Membership
 
@@ -43,7 +41,7 @@ class ReadRounds:
         """The latest round that each member has acknowledged."""
         self._early: list[tuple[str, int]] = []
         self._unsent: list[tuple[str, int]] = []
-        self._waiting: deque[ReadRequest] = deque()
+        self._waiting: list[ReadRequest] = []
 
     @property
     def round_due(self) -> bool:
@@ -53,7 +51,7 @@ class ReadRounds:
     @property
     def in_flight(self) -> bool:
         """Whether reads are waiting for a round to be confirmed."""
-        return bool(self._waiting)
+        return len(self._waiting) > 0
 
     def add(self, node_id: str, context: int, *, knows_commit: bool) -> bool:
         """Queue a read index request. Return False if too many are waiting."""
@@ -96,10 +94,9 @@ class ReadRounds:
 
     def pop_confirmed(self, round_number: int) -> list[ReadRequest]:
         """Remove and return the reads of all rounds up to the confirmed `round_number`."""
-        waiting, taken = self._waiting, []
-        while waiting and waiting[0].round <= round_number:
-            taken.append(waiting.popleft())
-        return taken
+        waiting = self._waiting
+        self._waiting = [each for each in waiting if each.round > round_number]
+        return [each for each in waiting if each.round <= round_number] if self._waiting else waiting
 
     def contexts_of(self, node_id: str) -> list[int]:
         """Return the contexts of a node's pending requests, oldest first."""

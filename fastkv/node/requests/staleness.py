@@ -128,7 +128,7 @@ class StalenessTracker:
     def age_ms(self) -> int:
         """Return the time since the applied state last had all of the cluster's acknowledged writes."""
         marks = self._marks
-        while marks and marks[0][0] <= self._raft.applied_index:
+        while len(marks) > 0 and marks[0][0] <= self._raft.applied_index:
             self._current_ns = max(self._current_ns, marks.popleft()[1])
         if (current_ns := self._commit_current_ns(self._raft.commit_index)) != _NEVER:
             self._mark(self._raft.commit_index, current_ns)
