@@ -114,9 +114,6 @@ class Components:
         )  # fmt: skip
         self.staleness = StalenessTracker(raft, self.ingress, self.time, host.clock, parameters.tick_ms)
         self.long_work = LongWork(raft, machine, self.ingress, self.gossip, self.time, host.clock)
-        self.sites = Sites(
-            parameters, raft, machine, gossip=self.gossip, staleness=self.staleness, time=self.time, ticks=self.ticks
-        )
 
     def _create_request_paths(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
         self.reads = ReadPath(
@@ -197,6 +194,10 @@ class Components:
         engine.set_revision_clock(self.recent_reads.seconds_since)
 
     def _create_supervisors(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, host: Host) -> None:
+        self.sites = Sites(
+            parameters, raft, machine, gossip=self.gossip, staleness=self.staleness, persistence=self.persistence,
+            time=self.time, ticks=self.ticks,
+        )  # fmt: skip
         self.eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
         self.disk_budget = DiskBudget(
             host.disk, machine, self.log, reserve_bytes=parameters.reserve_bytes, interval_ticks=parameters.status_ticks

@@ -11,8 +11,6 @@ class ReadyHandler:
     def __init__(self, parts: Components, peers: Peers) -> None:
         self._parts = parts
         self._peers = peers
-        self._last_ticket = parts.log.durable_ticket
-        """The latest write to the log. Messages that depend on the disk wait for it."""
         self.leadership = Leadership(parts.raft.role, parts.raft.leader, parts.raft.term)
         """As of the last `Ready`."""
 
@@ -59,8 +57,8 @@ class ReadyHandler:
         if ready.hard_state is not None or segments:
             if ready.send_now:
                 parts.sender.flush()        # the followers' copies have further to go
-            self._last_ticket = parts.log.append(ready.hard_state, segments)
+            parts.persistence.write(ready.hard_state, segments)
         if ready.send_after_persist or segments:
-            parts.persistence.hold(self._last_ticket, ready.send_after_persist, segments, parts.ticks.now)
+            parts.persistence.hold(ready.send_after_persist, segments, parts.ticks.now)
             if not segments:
                 parts.persistence.release()

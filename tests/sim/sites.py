@@ -144,6 +144,8 @@ class Disaster(World):
     """Twice, the active site is destroyed or only cut off, the other is promoted, and the first returns."""
 
     STRIKES = 2
+    SETTLE_ELECTIONS = 600
+    """An emptied site may fetch 200 KB through a window of 1,000 bytes, with a round trip of one election timeout."""
 
     def __init__(self, seed: int, **overrides: Any) -> None:
         plan = with_sites(seed, NO_FEATURES)

@@ -75,6 +75,23 @@ def test_a_promotion_records_the_revision_of_the_whole_log():
     assert new.process.raft.membership.promotions[0].revision == shared
 
 
+def test_a_node_is_not_emptied_before_it_has_stored_the_new_term():
+    """With the old term and no log, it would take its disk for a reverted one."""
+    lab = lab_with_sites(nodes=2, sites=("a", "b"))
+    old, new = lab.all
+    lab.agree(3)
+    lab.pass_time(10)
+    lab.split([old], [new])
+    lab.agree(3, on=1)
+    lab.pass_time(30)
+    promote(new.process)
+    lab.pass_time(5)
+    old.stall_until = lab.events.now + 50 * lab.plan.election_us
+    lab.split(lab.all)
+    lab.wait(lambda: old.process.node.sites.lost_after_revision is not None, "the divergence")
+    assert old.disk.durable.hard_state.term == new.process.raft.term
+
+
 def test_a_third_promotion_ends_the_conflict_of_two_others():
     lab = lab_with_sites(sites=("a", "b", "c"))
     lab.agree(3)

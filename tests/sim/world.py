@@ -53,6 +53,9 @@ TRACED = 60
 class World:
     """The whole simulation for one seed."""
 
+    SETTLE_ELECTIONS = 200
+    """How many election timeouts the nodes may take to converge once the faults have stopped."""
+
     def __init__(
         self,
         seed: int,
@@ -195,7 +198,7 @@ class World:
 
     def settle(self) -> None:
         """Run until all clients are idle and all nodes have the same log. Raise Violation if that takes too long."""
-        step, deadline = self.plan.election_us // 2, self.events.now + 200 * self.plan.election_us
+        step, deadline = self.plan.election_us // 2, self.events.now + self.SETTLE_ELECTIONS * self.plan.election_us
         while True:
             self.events.run(self.events.now + step)
             clients = (*self.clients, *self.workers, *self.redis_clients, *self.applications)
@@ -203,7 +206,7 @@ class World:
             if quiet and converged(self) and self._watchers_caught_up():
                 return
             if self.events.now > deadline:
-                raise Violation(f"no convergence within {200 * self.plan.election_us // MS} ms without faults")
+                raise Violation(f"no convergence within {self.SETTLE_ELECTIONS} election timeouts without faults")
 
     def _watchers_caught_up(self) -> bool:
         """Return whether no deadline is pending and every watcher has received all changes."""

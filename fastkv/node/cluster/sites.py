@@ -9,6 +9,7 @@ from fastkv.node.clocks.ticks import Ticks
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.other_promotions import OtherPromotions
 from fastkv.node.interfaces import NodeParameters, SiteReport
+from fastkv.node.replication.persistence import Persistence
 from fastkv.node.requests.staleness import UNKNOWN_AGE_MS, StalenessTracker
 from fastkv.raft import LEADER, LEARNER, ChangeRefused, ProposalRefused, Raft
 from fastkv.wire.members import SiteNode, SiteStatus
@@ -28,6 +29,7 @@ class Sites:
         *,
         gossip: Gossip,
         staleness: StalenessTracker,
+        persistence: Persistence,
         time: ClusterTime,
         ticks: Ticks,
     ) -> None:
@@ -36,6 +38,7 @@ class Sites:
         self._machine = machine
         self._gossip = gossip
         self._staleness = staleness
+        self._persistence = persistence
         self._time = time
         self._ticks = ticks
         self._others = OtherPromotions(raft, gossip, time, ticks, parameters.tick_ms)
@@ -201,6 +204,8 @@ class Sites:
         raft = self._raft
         leader = self._gossip.last_statuses().get(raft.leader)
         if not (raft.is_superseded and raft.has_diverged) or raft.applied_index < raft.log.last_index:
+            return None
+        if not self._persistence.is_idle:       # an emptied node keeps only the term that is on its disk
             return None
         if leader is None or leader.site is None or leader.term != raft.term:
             return None

@@ -6,7 +6,7 @@ matters only once enough followers have the entries; until then, the leader coun
 tick.
 """
 
-from fastkv.model.raft_log_types import Segment
+from fastkv.model.raft_log_types import HardState, Segment
 from fastkv.node.replication.raft_io import RaftSender
 from fastkv.raft import LEADER, Message, Raft
 from fastkv.storage.interfaces import LogStore
@@ -29,11 +29,21 @@ class Persistence:
         self._sender = sender
         self._notify_at = log.notify_at
         self._held: list[_HeldWrite] = []
+        self._last_ticket = log.durable_ticket
 
-    def hold(self, ticket: int, messages: list[Message], segments: list[Segment], now: int) -> None:
-        """Hold `messages` until the write with this `ticket`, which contains `segments`, is durable."""
+    @property
+    def is_idle(self) -> bool:
+        """Whether all writes are durable."""
+        return self._log.durable_ticket >= self._last_ticket
+
+    def write(self, hard_state: HardState | None, segments: list[Segment]) -> None:
+        """Start a write to the log."""
+        self._last_ticket = self._log.append(hard_state, segments)
+
+    def hold(self, messages: list[Message], segments: list[Segment], now: int) -> None:
+        """Hold `messages` until the last write, which contains `segments`, is durable."""
         index, term = (segments[-1].last_index, segments[-1].term) if segments else (0, 0)
-        self._held.append(_HeldWrite(ticket, messages, index, term, now))
+        self._held.append(_HeldWrite(self._last_ticket, messages, index, term, now))
 
     def release(self) -> None:
         """Report each durable write to Raft, and send its held messages."""
