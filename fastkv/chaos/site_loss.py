@@ -39,7 +39,7 @@ async def lose_active_site(cluster: RunCluster) -> list[str]:
     async with AsyncClient(cluster.endpoints_in(new), timeout=TIMEOUT_S) as client:
         kept = [item.key.decode() async for item in client.scan(prefix=PREFIX)]
         revision = await client.put(f"{PREFIX}resumed", "")
-    output = await cluster.run_site_command(old, "rejoin", old, "--save", str(cluster.directory / "lost.rdb"))
+    output = await cluster.run_site_command(old, "rejoin", old, "--save", str(cluster.directory / "lost.rdb"), "--yes")
     (rejoined,) = json.loads(output)["clusters"]
     lost = len(revisions) * len(PARTS) - len(kept)
     checks = {

@@ -7,11 +7,10 @@ import asyncio
 import json
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
-import lmdb
 import pytest
 
 from fastkv.chaos.checks import linearizability
@@ -20,14 +19,11 @@ from fastkv.chaos.checks.linearizability import Verdict
 from fastkv.chaos.checks.queue_checker import check_queues, read_queue_history
 from fastkv.chaos.checks.run_checker import FAIL, check_run
 from fastkv.chaos.history import Recorder, read_history
-from fastkv.chaos.local.polling import until
 from fastkv.chaos.run import HISTORY, QUEUE_HISTORY, check_linearizability
 from fastkv.chaos.run_record import RunRecord
 from fastkv.chaos.scenarios import MODES
 from fastkv.chaos.workloads.workload import pad_token
 from fastkv.client import AsyncClient
-from fastkv.storage.lmdb.format import NAMED_DATABASES
-from fastkv.wire.client import Record, encode_record
 from tests.chaos.clusters import LIMIT_S, WHY_NOT, run_cluster
 from tests.chaos.runs import good
 
@@ -134,7 +130,8 @@ def test_a_lost_and_a_duplicated_job_are_detected(random_failures: tuple[dict[st
     history = read_queue_history(random_failures[1] / QUEUE_HISTORY)
     assert check_queues(history).violations == []
     pop = next(op for op in history if (op.f, op.ev) == ("pop", "ok") and op.jobs)
-    assert "delivered twice" in check_queues([*history, pop]).violations[0]
+    unkept = pop._replace(kept=False)       # a fault may repeat a kept pop
+    assert "delivered twice" in check_queues([*history, unkept, unkept]).violations[0]
     without_pops = [op for op in history if op.f != "pop"]
     assert "is lost" in check_queues(without_pops).violations[0]
 
@@ -183,43 +180,22 @@ def test_a_violation_is_in_the_verdict_with_what_shows_it(tmp_path: Path) -> Non
     assert "'k'" in verdict.explanation
 
 
-GHOST = encode_record(Record(1, 1, 1, 0, b"nobody wrote it"))
-
-
-def alter_value(data: lmdb._Database, transaction: lmdb.Transaction) -> None:
-    transaction.put(b"once/1", GHOST, db=data)
-
-
-def exchange_keys(data: lmdb._Database, transaction: lmdb.Transaction) -> None:
-    assert transaction.delete(b"once/1", db=data)
-    transaction.put(b"ghost", GHOST, db=data)
-
-
-@pytest.mark.parametrize(
-    ("spoil", "differs"), [(alter_value, 1), (exchange_keys, 2)], ids=["another value", "another key"]
-)
-def test_a_node_whose_data_was_spoiled_is_seen(
-    tmp_path: Path, spoil: Callable[[lmdb._Database, lmdb.Transaction], None], differs: int
-) -> None:
-    """In ways that a start does not find where it does not read the content."""
+@pytest.mark.parametrize(("key", "differs"), [("once/1", 1), ("ghost", 2)], ids=["another value", "another key"])
+def test_a_node_with_other_data_is_seen(tmp_path: Path, key: str, differs: int) -> None:
+    """A node repairs a store that was altered on disk, so another cluster's node answers the scan of node-2."""
     acknowledged = {f"once/{number}": f"w:{number}:2000" for number in range(200)}
+    altered = [(key, "w:999:2000") if each[0] == "once/1" else each for each in acknowledged.items()]
     record: RunRecord = good()
 
     async def scenario() -> None:
-        async with run_cluster(tmp_path) as cluster, AsyncClient(cluster.endpoints, timeout=LIMIT_S) as kv:
-            for key, token in acknowledged.items():
-                await kv.put(key, pad_token(token))
+        async with run_cluster(tmp_path / "run") as cluster, run_cluster(tmp_path / "other", nodes=1) as other:
+            for each, writes in ((cluster, acknowledged.items()), (other, altered)):
+                async with AsyncClient(each.endpoints, timeout=LIMIT_S) as kv:
+                    for name, token in writes:
+                        await kv.put(name, pad_token(token))
             assert (await check_convergence(cluster, acknowledged)).divergence == []
-            node = cluster.nodes["node-2"]
-            await until(lambda: is_checkpointed(node.data_path / "store", b"once/1"), every_s=0.05)
-            await cluster.stop(node)
-            with lmdb.open(str(node.data_path / "store"), max_dbs=NAMED_DATABASES) as environment:
-                data = environment.open_db(b"data", create=False)
-                with environment.begin(write=True) as transaction:
-                    spoil(data, transaction)
-            node.configure(storage={"verify_bytes": 0})
-            node.start()
-            record.convergence = await check_convergence(cluster, acknowledged)
+            with mock.patch.dict(cluster.network.addresses, {"node-2": other.network.addresses["node-1"]}):
+                record.convergence = await check_convergence(cluster, acknowledged)
 
     asyncio.run(scenario())
     verdict = check_run(record)
@@ -227,10 +203,3 @@ def test_a_node_whose_data_was_spoiled_is_seen(
     assert record.convergence.divergence[0].startswith(f"node-1 and node-2 differ in {differs} key")
     assert len(record.convergence.lost) == 1
     assert "'once/1'" in verdict.violations[0]
-
-
-def is_checkpointed(store: Path, key: bytes) -> bool:
-    with lmdb.open(str(store), max_dbs=NAMED_DATABASES, readonly=True) as environment:
-        data = environment.open_db(b"data", create=False)
-        with environment.begin() as transaction:
-            return transaction.get(key, db=data) is not None
