@@ -58,7 +58,7 @@ def _describe(report: dict[str, Any]) -> Iterator[str]:
         if started > began + LATE_START_S:
             yield f"warning: {node} has recorded its requests only since {_format_time(started)}"
     if report["missing"]:
-        yield f"warning: the requests to {', '.join(report['missing'])} are unknown: down, or of an older release"
+        yield f"warning: the requests to {', '.join(report['missing'])} are unknown, because there was no answer"
 
 
 def _format_time(seconds: float) -> str:

@@ -52,9 +52,7 @@ class ChangeFeed:
 
     def __init__(self, machine: StateMachine, listener: Listener) -> None:
         self._machine, self._table, self._listener = machine, machine.table, listener
-        self._revision, self._term = machine.revision, machine.applied_term
-        self.footprint_term = 0
-        """The last term in which a footprint was applied."""
+        self._revision = machine.revision
 
     @property
     def is_awaited(self) -> bool:
@@ -64,9 +62,6 @@ class ChangeFeed:
     def advance(self) -> None:
         """Pass on what has been applied since the last call."""
         table, listener, logged = self._table, self._listener, self._table.effects.footprints
-        if logged and self._term == self._machine.applied_term:
-            self.footprint_term = self._term
-        self._term = self._machine.applied_term
         if not logged and table.revision == self._revision:
             return
         if not table.history.compacted <= self._revision <= table.revision:

@@ -316,11 +316,11 @@ class CommandPath(WritePath[PendingCommands]):
                 self.handle_refusal(batch_id, pending.refusal[0], pending.refusal[1])
 
     def _track(self, pending: PendingCommands, first: int, count: int) -> None:
-        """Track the declared keys of requests, if an older leader or a snapshot may have left no footprints."""
+        """Track the declared keys of requests, if a snapshot may have left no footprints."""
         feed, attempt = self._feed, pending.attempt
         if feed is not None and attempt.leader != self._raft.node_id:
             feed.advance()
-            if attempt.has_gap or attempt.term != feed.footprint_term:
+            if attempt.has_gap:
                 feed.add_declared(pending.revision, pending.data, first, first + count)
 
     def _block(self, pending: PendingCommands, payload: bytes) -> None:

@@ -35,7 +35,7 @@ MAX_LIMIT = 2**32 - 1
 
 _CURSOR = struct.Struct("<BBBHH")
 """Header of the client's cursor: version, consistency, flags (1 reverse, 2 keys_only), start length, end length. It is
-followed by start, end and the node's cursor. With the flag 4, which older nodes reject, a database byte precedes start.
+followed by start, end and the node's cursor. With the flag 4, a database byte precedes start.
 The flag 8 is all_shards.
 """
 _CURSOR_VERSION = 1
