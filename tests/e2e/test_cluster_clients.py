@@ -1,5 +1,6 @@
 """Messages, also those of scripts, subscriber counts and CLIENT LIST cover all nodes."""
 
+import hashlib
 import itertools
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -278,12 +279,12 @@ def test_every_node_delivers_committed_messages_once_and_in_order(cluster: Clust
 def test_internal_channels_are_not_reachable(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     with client(leader) as publisher, client(follower) as other, subscribed(client(follower), "a/news") as subscriber:
-        name = other.script_load("return 36")
+        source = "return 36"
         with pytest.raises(redis.ResponseError, match="reserved"):
-            publisher.publish("\0script-flush", "")
-        publisher.eval("redis.call('publish', ARGV[2], '') " + WRITE_AND_PUBLISH, 0, "done", "\0script-flush")
+            publisher.publish("\0scripts", source)
+        publisher.eval("redis.call('publish', ARGV[2], ARGV[3]) " + WRITE_AND_PUBLISH, 0, "done", "\0scripts", source)
         assert messages(subscriber, 1) == [b"done"]
-        assert other.script_exists(name) == [True]
+        assert other.script_exists(hashlib.sha1(source.encode()).hexdigest()) == [False]
 
 
 @pytest.mark.long

@@ -32,8 +32,9 @@ def test_forwarded_writes_are_applied_at_most_once_under_a_leader_of_either_rele
     with Cluster(tmp_path, 3) as cluster, ThreadPoolExecutor(3) as pool:
         old, *new = cluster
         checkouts.start(old, previous)
-        for node in new:
-            node.start()
+        new[0].start()
+        features.wait_for_version(new[0], checkouts.PREVIOUS_VERSION)   # two new nodes could bootstrap without the old
+        new[1].start()
         for node in cluster:
             features.wait_for_version(node, checkouts.PREVIOUS_VERSION)
         names = {node.node_id for node in cluster}
