@@ -400,7 +400,7 @@ def test_the_chart_s_job_backs_up_with_the_previous_image(deployment, backups):
     (a,) = deployment.start(a=1)
     job = run_job(a, backups, 1, PYTHONPATH=str(checkouts.build(checkouts.PREVIOUS)))
     assert job.returncode == 0, job.stderr
-    (file,) = backups.iterdir()
+    (file,) = backups.glob("*/a.fkvbackup")
     assert "intact" in deployment.run("snapshot", "status", file)
 
 

@@ -3,14 +3,6 @@
 set -euo pipefail
 PATH=$PATH:/tools
 
-# After a rollback of the image, back up this release alone, and remove nothing.
-if [[ $(fastkv shard backup --help 2>&1) != *--remote* ]]; then
-    file=s3:${BACKUP_TO%/}/$RELEASE_NAME-$(date -u +%Y%m%dT%H%M%SZ).fkvbackup
-    fastkv snapshot save - --cluster "$RELEASE_NAME" | rclone rcat "$file.partial"
-    rclone cat "$file.partial" | fastkv snapshot status -
-    exec rclone moveto "$file.partial" "$file"
-fi
-
 arguments=(--remote "s3:$BACKUP_TO" --keep "$BACKUP_KEEP" --cluster "$RELEASE_NAME" --timeout 30)
 
 # Every shard has a CronJob, so that none depends on another. A scheduled Job's name ends with its scheduled time, and
