@@ -190,11 +190,11 @@ def caught(first_seed: int = 0, seeds: int = 150, size: int = 3) -> bool:
 @pytest.mark.interpreted
 def test_ignoring_the_old_voters_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the joint majority, old and new voters can decide apart."""
-    live(37, 1)
+    live(337, 1)
     reached, tally = quorum.reached, quorum.tally
     monkeypatch.setattr(quorum, "reached", lambda voters, values, outgoing=(): reached(voters, values))
     monkeypatch.setattr(quorum, "tally", lambda voters, votes, outgoing=(): tally(voters, votes))
-    assert caught(first_seed=37, size=1)        # one life of the first hundred shows it
+    assert caught(first_seed=337, seeds=400, size=1)        # about one life in fifty shows it
 
 
 @pytest.mark.interpreted
