@@ -273,7 +273,8 @@ class Operator:
                 assert (file, output["from"]["cluster"]) == (backup.file, backup.cluster)
                 assert (output["keys"], output["state_hash"]) == (len(backup.keys), backup.state_hash)
                 assert output.get("shard", {"name": "o"})["name"] == backup.cluster
-                accepted.append(backup)
+                assert (output["repeated"], accepted) in ((False, []), (True, [backup]))
+                accepted = [backup]
         assert len(accepted) == node.data_path.exists()
         for backup in accepted:
             copy.start()

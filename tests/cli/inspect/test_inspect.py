@@ -2,12 +2,15 @@
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import lmdb
 import pytest
 
+from fastkv._core.state.state_hash import hash_of
+from fastkv.storage.lmdb.format import META_KEY, NAMED_DATABASES, decode_meta, encode_meta
 from tests.cli.processes import fastkv
 from tests.framework.cluster import Cluster, Node, eventually, running_cluster
 
@@ -96,18 +99,23 @@ def test_the_smoke_test_leaves_nothing_behind(cluster: Cluster) -> None:
 
 
 def altered(node: Node) -> None:
-    """Alter one value in a stopped node's store, so that only who reads it can find it."""
-    with lmdb.open(str(node.data_path / "store"), max_dbs=8) as store:
-        data = store.open_db(b"data", create=False)
+    """Alter one value in a stopped node's store, and its state hash to match, as a bug in one node might."""
+    path = node.data_path / "store"
+    with lmdb.open(str(path), max_dbs=NAMED_DATABASES) as store:
+        meta_db, data = (store.open_db(name, create=False) for name in (b"meta", b"data"))
         with store.begin(db=data, write=True) as transaction:
             record = transaction.get(b"k1")
             assert record is not None
-            transaction.put(b"k1", record[:-1] + b"w")
+            changed = record[:-1] + b"w"
+            transaction.put(b"k1", changed)
+            meta = decode_meta(transaction.get(META_KEY, db=meta_db), path)
+            state_hash = (meta.state_hash - hash_of([(b"k1", record)]) + hash_of([(b"k1", changed)])) % (1 << 64)
+            transaction.put(META_KEY, encode_meta(replace(meta, state_hash=state_hash)), db=meta_db)
 
 
 @pytest.mark.long
 def test_nodes_that_are_down_or_differ(tmp_path: Path) -> None:
-    quick = "storage: {checkpoint_age_s: 1, verify_bytes: 0}\n"
+    quick = "storage: {checkpoint_age_s: 1}\n"
     with running_cluster(tmp_path, extra=quick) as cluster:
         leader = cluster.leader()
         for number in range(5):
