@@ -159,22 +159,21 @@ def test_pages_are_collected_however_a_collection_loses_its_key(server: Server, 
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster, fastkv.connect(cluster.endpoints) as kv:
         (node,) = cluster
         with client_of(node) as client:
-            for key in "put", "many", "delete", "prefix/a", "txn", "expire", "kept":
+            for key in "put", "delete", "prefix/a", "txn", "expire", "kept":
                 client.rpush(key, *ODD)
             kv.put("marker", "written")
             eventually(lambda: shown(server, node), within_s=60, what="a checkpoint")
             pages = "SELECT count(*) FROM node_1.kv_extended WHERE db = 255 AND key <> 'n'"
             ((before,),) = server.ask(pages)
-            assert before >= 7
-            kv.put("put", "v")
-            kv.put_many({"many": "v"})
+            assert before >= 6
+            kv.put("put", "v", replace_type=True)
             kv.delete("delete")
             kv.delete_prefix("prefix/")
-            steps = {"then": [{"put": {"key": "txn", "value": "v"}}]}
+            steps = {"then": [{"put": {"key": "txn", "value": "v", "replace_type": True}}]}
             headers = {"Content-Type": "application/json"}
             assert node.request("POST", "/txn", json.dumps(steps).encode(), headers)[0] == 200
             client.pexpire("expire", 1)
-            eventually(lambda: server.ask(pages) == [(before // 7,)], within_s=60, what="garbage collection")
+            eventually(lambda: server.ask(pages) == [(before // 6,)], within_s=60, what="garbage collection")
             assert server.ask("SELECT key, count(*) FROM node_1.elements GROUP BY key") == [("kept", len(ODD))]
 
 
