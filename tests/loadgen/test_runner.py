@@ -150,6 +150,10 @@ def test_time_limit_ends_the_run(node: Relay) -> None:
     assert 0 < result["count"] == result["ok"] < 10**9
 
 
+def test_a_run_without_time_sends_one_request(node: Relay) -> None:
+    assert runner.run(node.address, puts(), count=10**9, max_seconds=1e-9)["ok"] == 1
+
+
 def test_progress_callback_is_called_and_its_exception_ends_the_run(node: Relay) -> None:
     reported: list[int] = []
     runner.run(node.address, puts(), count=10**9, max_seconds=1.0, on_progress=reported.append)

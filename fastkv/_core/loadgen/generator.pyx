@@ -152,7 +152,8 @@ cdef class _Generator:
         """Reuse a slot: immediately in closed-loop mode, or when a request is due in open-loop mode."""
         cdef SlotRef place
         if not self.open_loop:
-            if self.issued < self.count and now_ns < self.deadline_ns:
+            # A busy machine can use up a short run's time before its first request.
+            if self.issued < self.count and (now_ns < self.deadline_ns or self.issued == 0):
                 self.issue(link, slot, now_ns)
             return
         place.link = <uint32_t>(link - self.links)
