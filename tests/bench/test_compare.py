@@ -279,7 +279,8 @@ def test_servers_are_stopped_on_sigterm(tmp_path: Path) -> None:
         with Servers(Path({str(tmp_path)!r})) as servers:
             servers.start("sleeper", [sys.executable, "-c", "import time; time.sleep(600)"])
             print(servers._processes["sleeper"].pid, flush=True)
-            time.sleep(600)
+            for _ in range(6000):       # a signal that arrives just before a sleep does not interrupt it
+                time.sleep(0.1)
     """
     running = subprocess.Popen([sys.executable, "-c", program_text], stdout=subprocess.PIPE, text=True, cwd=ROOT)
     assert running.stdout is not None

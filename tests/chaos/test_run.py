@@ -186,9 +186,10 @@ def test_a_node_with_other_data_is_seen(tmp_path: Path, key: str, differs: int) 
     acknowledged = {f"once/{number}": f"w:{number}:2000" for number in range(200)}
     altered = [(key, "w:999:2000") if each[0] == "once/1" else each for each in acknowledged.items()]
     record: RunRecord = good()
+    (tmp_path / "other").mkdir()
 
     async def scenario() -> None:
-        async with run_cluster(tmp_path / "run") as cluster, run_cluster(tmp_path / "other", nodes=1) as other:
+        async with run_cluster(tmp_path) as cluster, run_cluster(tmp_path / "other", nodes=1) as other:
             for each, writes in ((cluster, acknowledged.items()), (other, altered)):
                 async with AsyncClient(each.endpoints, timeout=LIMIT_S) as kv:
                     for name, token in writes:
