@@ -247,7 +247,7 @@ paths:
         - {name: cursor, in: query, description: The cursor from the previous page, schema: {type: string}}
         - name: all_shards
           in: query
-          description: Scan all shards. The pages have no common view, and their revision is 0
+          description: Scan without a view, so that each page has revision 0. A range that spans shards implies it
           schema: {type: boolean}
         - $ref: "#/components/parameters/Consistency"
         - $ref: "#/components/parameters/PastRevision"
@@ -260,8 +260,6 @@ paths:
                 type: object
                 required: [items, count, cursor, revision]
                 properties:
-                  shard: {type: string, description: The only shard whose keys are listed}
-                  partial: {const: true, description: Other shards may have keys in the range too}
                   items: {type: array, items: {$ref: "#/components/schemas/ListedItem"}}
                   count: {type: integer, minimum: 0}
                   cursor: {type: [string, "null"]}
@@ -273,6 +271,7 @@ paths:
           description: The cursor has expired, or the revision has been compacted; see "code"
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "429": {$ref: "#/components/responses/Overloaded"}
+        "501": {$ref: "#/components/responses/Unsupported"}
         "503": {$ref: "#/components/responses/Unavailable"}
     delete:
       tags: [keys]
@@ -352,7 +351,7 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
         - {name: folders, in: query, description: List only the folders, schema: {type: boolean}}
         - {name: count, in: query, description: "Count the keys instead, and list limit of them", schema: {type: boolean}}
-        - $ref: "#/components/parameters/Shard"
+        - $ref: "#/components/parameters/NamedShard"
         - $ref: "#/components/parameters/Consistency"
       responses:
         "200":
@@ -390,7 +389,7 @@ paths:
         - {name: match, in: query, description: A Redis pattern for the whole key, schema: {type: string, minLength: 1}}
         - {name: type, in: query, schema: {enum: [string, list, hash, set, zset, stream, json]}}
         - {name: start, in: query, description: The previous part's next, schema: {type: string}}
-        - $ref: "#/components/parameters/Shard"
+        - $ref: "#/components/parameters/NamedShard"
       responses:
         "200":
           description: One part was deleted. Pass next as start for the following one
@@ -969,15 +968,20 @@ paths:
       tags: [cluster]
       operationId: quotas
       summary: List live bytes, quotas and eviction policies
+      parameters:
+        - $ref: "#/components/parameters/Shard"
       responses:
         "200": {$ref: "#/components/responses/Quotas"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
         "503": {$ref: "#/components/responses/Unavailable"}
     post:
       tags: [cluster]
       operationId: quota_set
       summary: Set the quota of the cluster, or the quota or eviction policy of a database
+      parameters:
+        - $ref: "#/components/parameters/NamedShard"
       requestBody:
         required: true
         content:
@@ -1003,6 +1007,7 @@ paths:
         "200": {$ref: "#/components/responses/Quotas"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
         "501": {$ref: "#/components/responses/Unsupported"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
@@ -1113,6 +1118,8 @@ paths:
       tags: [cluster]
       operationId: settings
       summary: List the settings that can change without a restart
+      parameters:
+        - $ref: "#/components/parameters/Shard"
       responses:
         "200":
           description: The values by node
@@ -1126,11 +1133,14 @@ paths:
                   missing: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
         "503": {$ref: "#/components/responses/Unavailable"}
     post:
       tags: [cluster]
       operationId: configure
       summary: Change settings on all reachable nodes, until they restart
+      parameters:
+        - $ref: "#/components/parameters/NamedShard"
       requestBody:
         required: true
         content:
@@ -1152,7 +1162,9 @@ paths:
                   missing: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/ShardNotFound"}
         "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
   /defrag:
     post:
       tags: [node]
@@ -1360,6 +1372,11 @@ components:
       name: shard
       in: query
       description: Execute the request on this shard, instead of that of the node
+      schema: {type: string, minLength: 1}
+    NamedShard:
+      name: shard
+      in: query
+      description: The shard to cover. Required if there are several
       schema: {type: string, minLength: 1}
     MemberId:
       name: id

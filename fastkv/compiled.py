@@ -15,7 +15,7 @@ _BY_DIRECTORY = {
     "api/http": "body_parser params request responses routes",
     "api/http/connection": "parser protocol",
     "api/http/keys": "kv records",
-    "kv": "change_history checkpointer long_reads scanner state_machine",
+    "kv": "change_history checkpointer long_reads replay_cache scanner state_machine",
     "model": "capabilities raft_log_types sites",
     "node": "components dispatch interfaces maintenance node peers ready_handler state",
     "node/clocks": "cluster_time idle outages peer_clocks ticks",
@@ -30,11 +30,12 @@ _BY_DIRECTORY = {
     "server/connections": "client_memory",
     "server/links": "peer_frames peer_link",
     "server/monitoring": "stall_monitor",
+    "service/cross_shard": "access command_exchange command_routes guest_commands",
     "service/reports": "request_metrics",
     "service/requests": "key_value results",
     "storage/wal": "format index wal",
     "support": "invariants",
-    "wire": "commands peer requests",
+    "wire": "commands forwarded_commands peer requests",
 }
 SOURCES = [os.path.join(place, f"{name}.py") for place, names in _BY_DIRECTORY.items() for name in names.split()]
 """Paths relative to the package."""

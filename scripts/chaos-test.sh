@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Inject faults into a real cluster under load, and check its consistency guarantees.
 #
-#   scripts/chaos-test.sh random-failures|network-partition|load-test-with-failures|two-sites
+#   scripts/chaos-test.sh random-failures|network-partition|load-test-with-failures|two-sites|two-shards
 #       [--seconds N] [--seed S] [--nodes 3|5] [--network proxies|namespaces] [--output DIR] [--json]
 #   scripts/chaos-test.sh check HISTORY
 #

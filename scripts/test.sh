@@ -93,7 +93,7 @@ if selected integration; then
 fi
 if selected long; then
     programs+=(go sidekiq prometheus-redis-exporter)
-    programs+=(valkey-server-9.1 rejson.so nginx weed rclone coredns cnitool actionlint)
+    programs+=(valkey-server-9.1 kvrocks rejson.so nginx weed rclone coredns cnitool actionlint)
     # Only root can start an engine; without one, the Docker tests are skipped.
     [[ $EUID -ne 0 ]] || programs+=(dockerd docker-compose debootstrap iptables)
 fi

@@ -314,8 +314,8 @@ class Reader:
 
 WIRED = "kv", "node", "storage", *ABOVE_A_NODE
 OF_ONE_REQUEST = {
-    "_cancel_watch", "_drained", "_on_body", "cancel_watch", "on_close", "on_drained", "on_end", "on_half_close",
-    "on_input", "produce",
+    "_cancel_watch", "_drained", "_on_body", "cancel_watch", "on_block", "on_close", "on_complete", "on_drained",
+    "on_end", "on_half_close", "on_input", "produce",
 }  # fmt: skip
 """These belong to one request or stream, and are set when that begins to wait for something."""
 SWITCHED = {"hold", "on_command", "on_idle", "on_script_command"}

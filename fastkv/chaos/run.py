@@ -46,6 +46,7 @@ from fastkv.errors import FastKVError
 
 HISTORY = "history.jsonl"
 QUEUE_HISTORY = "queues.jsonl"
+OTHER_SHARD = "other-shard"
 WARM_UP_S = 0.5
 """How long the clients run before the first fault."""
 MAX_EXTENSION_S = 120.0
@@ -72,13 +73,15 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     Raises ClusterError if the cluster does not start, and PrerequisiteError if a tool is missing. If cancelled, it
     kills all processes and writes no verdict.
     """
-    sites = MODES[plan.mode].sites
+    sites, has_shards = MODES[plan.mode].sites, MODES[plan.mode].has_shards
+    if has_shards and plan.network == "namespaces":
+        raise PrerequisiteError(f"{plan.mode} does not support --network namespaces; use --network proxies")
     names = [f"node-{number}" for number in range(1, plan.nodes * (len(sites) or 1) + 1)]
     network: Network = NamespaceNetwork(names) if plan.network == "namespaces" else ProxyNetwork(names, seed=plan.seed)
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
-    if (no_etcd := why_unavailable()) is not None:
+    if (no_etcd := "shards have no etcd API" if has_shards else why_unavailable()) is not None:
         progress.log(f"running without etcd clients: {no_etcd}")
-    watch_logs = [WatchLog(name_of(db, HOT_PREFIX)) for db in HOT_DATABASES]
+    watch_logs = [WatchLog(name_of(db, HOT_PREFIX)) for db in HOT_DATABASES if not has_shards]
     async with AsyncExitStack() as running:
         running.push_async_callback(network.close)
         await network.start()
@@ -88,6 +91,7 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
         ))  # fmt: skip
         progress.log(f"{plan.mode}, seed {plan.seed}: starting {len(names)} nodes in {plan.directory}")
         await _start_all(cluster)
+        clusters = [cluster, await _add_shard(plan, cluster, running)] if has_shards else [cluster]
         with Recorder(plan.directory / HISTORY) as recorder, (plan.directory / QUEUE_HISTORY).open("wb") as jobs:
             async with AsyncExitStack() as stack:
                 compactor = _start_compactor(cluster, plan.seed, stack) if cluster.serves_etcd else None
@@ -95,7 +99,8 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
                 for pair in watchers:
                     pair.start()
                     stack.push_async_callback(pair.stop)
-                queues = QueueWorkload(cluster.endpoints.split(","), jobs, plan.seed, kept=plan.pop_recovery)
+                endpoints = [address for each in clusters for address in each.endpoints.split(",")]
+                queues = QueueWorkload(endpoints, jobs, plan.seed, kept=plan.pop_recovery)
                 await _Run(plan, record, cluster, recorder, queues, progress).execute()
                 if not record.convergence.divergence:
                     for pair in watchers:
@@ -103,7 +108,8 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
         if sites and not (record.convergence.divergence or record.errors):
             progress.log("cutting off the active site, and promoting the other")
             await _lose_site(cluster, record)
-        await _stop_all(cluster, record)
+        for each in clusters:
+            await _stop_all(each, record)
     progress.update("checking the history for linearizability")
     history = read_history(plan.directory / HISTORY)
     record.linearizable, record.explanation = check_linearizability(history)
@@ -124,6 +130,21 @@ async def _start_all(cluster: RunCluster) -> None:
         await cluster.wait_for_leader()
     except WaitTimeoutError as error:
         raise ClusterError(str(error)) from None
+
+
+async def _add_shard(plan: RunPlan, cluster: RunCluster, running: AsyncExitStack) -> RunCluster:
+    """Start a second shard of one node, which gets no faults. Each shard has one of the queues."""
+    network, directory = ProxyNetwork(["node-1"]), plan.directory / OTHER_SHARD
+    running.push_async_callback(network.close)
+    await network.start()
+    directory.mkdir()
+    other = running.enter_context(RunCluster(directory, network, pop_recovery=plan.pop_recovery, name=OTHER_SHARD))
+    await _start_all(other)
+    try:
+        await cluster.share_slots(other)
+    except WaitTimeoutError as error:
+        raise ClusterError(str(error)) from None
+    return other
 
 
 async def _lose_site(cluster: RunCluster, record: RunRecord) -> None:
@@ -177,7 +198,8 @@ def _write_results(plan: RunPlan, record: RunRecord, result: RunResult, progress
     except PrerequisiteError as missing:
         progress.log(str(missing))
     if result.passed:
-        shutil.rmtree(plan.directory / "data")
+        for directory in plan.directory / "data", *plan.directory.glob(f"{OTHER_SHARD}/data"):
+            shutil.rmtree(directory)
 
 
 class _Run:
@@ -226,7 +248,7 @@ class _Run:
         self._progress.update("checking that all nodes have converged")
         record.convergence = await check_convergence(cluster, self._workload.once)
         if not record.convergence.divergence:
-            await self._workload.read_back(cluster.endpoints)
+            await self._workload.read_back(cluster)
             await self._queues.read_rest()
 
     def _record_observations(self) -> None:
@@ -298,6 +320,8 @@ class _Run:
         ended, addresses = time.monotonic(), self._cluster.network.addresses
         names = [name for (name, _), _ in snapshots.items() & (await self._cluster.count_snapshots()).items()]
         survivors = {address: name for name in names for address in (addresses[name].http, addresses[name].etcd)}
+        if (other := self._cluster.other_shard) is not None:
+            survivors[other.endpoints] = OTHER_SHARD
         self._leader_losses.append(LeaderLoss(kind, began, ended, survivors))
 
     def _show_progress(self) -> None:

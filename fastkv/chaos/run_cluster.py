@@ -33,14 +33,17 @@ class RunCluster(Cluster):
 
     def __init__(
         self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES, etcd: bool = False,
-        pop_recovery: bool = False, sites: Sequence[str] = (),
+        pop_recovery: bool = False, sites: Sequence[str] = (), name: str = "chaos",
     ) -> None:  # fmt: skip
         self.network = network
         self.names = list(network.addresses)
         self.unexpected_exits: list[str] = []
         """A message for each node that crashed or did not stop cleanly."""
+        self.other_shard: RunCluster | None = None
+        self.key_prefix = ""
+        """What precedes the keys of the workload, so that this shard has them all."""
         super().__init__(directory, len(self.names), etcd=etcd, sites=sites, settings={
-            "cluster": {"name": "chaos"},
+            "cluster": {"name": name},
             "server": {"redis_pop_recovery": pop_recovery},
             "security": {"insecure": not self.endpoints.startswith("127.")},
             "raft": {"snapshot_log_bytes": log_bytes, "snapshot_chunk_bytes": 16 * KIB},
@@ -50,8 +53,8 @@ class RunCluster(Cluster):
             },
             "history": {"age_s": 1},        # so that old watches use the files
         })  # fmt: skip
-        for name, address in network.addresses.items():
-            self.nodes[name].listen_behind_proxy(address.raft_port)
+        for node_id, address in network.addresses.items():
+            self.nodes[node_id].listen_behind_proxy(address.raft_port)
 
     def _make_node(self, name: str) -> Node:
         address = self.network.addresses[name]
@@ -121,11 +124,18 @@ class RunCluster(Cluster):
 
     async def run_site_command(self, site: str, *arguments: str) -> bytes:
         """Repeat a `fastkv site` command at a site's nodes until it succeeds, and return its JSON output."""
-        command = [sys.executable, "-P", "-m", "fastkv", "site", *arguments]
-        command += ["--json", "--endpoints", self.endpoints_in(site)]
+        return await self._run_command("site", *arguments, "--json", "--endpoints", self.endpoints_in(site))
+
+    async def share_slots(self, other: RunCluster) -> None:
+        """Make both clusters shards. This one gets the upper half of the slots."""
+        await self._run_command("shard", "init", other.endpoints, self.endpoints)
+        self.other_shard, self.key_prefix = other, "{a}"
+
+    async def _run_command(self, *arguments: str) -> bytes:
+        command, log_path = [sys.executable, "-P", "-m", "fastkv", *arguments], self.directory / f"{arguments[0]}.log"
 
         async def attempt() -> bytes | None:
-            with (self.directory / "site.log").open("ab") as log:
+            with log_path.open("ab") as log:
                 process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE, stderr=log)
                 try:
                     output, _ = await process.communicate()
@@ -133,9 +143,9 @@ class RunCluster(Cluster):
                     if process.returncode is None:
                         process.kill()
                 log.write(output)
-            return None if process.returncode else output
+            return None if process.returncode else output or b"\n"
 
-        return bytes(await until(attempt, what=f"`fastkv site {arguments[0]}`; see {self.directory / 'site.log'}"))
+        return bytes(await until(attempt, what=f"`fastkv {arguments[0]} {arguments[1]}`; see {log_path}"))
 
     async def remove(self, name: str) -> None:
         """Remove a member, and stop it."""

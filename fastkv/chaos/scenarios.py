@@ -54,6 +54,8 @@ class Mode:
     """Faults without which the run is inconclusive."""
     sites: tuple[str, ...] = ()
     """Each has the run's number of nodes. The run then ends with the loss of the active one."""
+    has_shards: bool = False
+    """Whether the cluster is a shard, whose clients all use the Redis protocol. Most connect to a second shard."""
 
 
 PROCESSES = (
@@ -99,6 +101,9 @@ MODES = {
              required=("kill-leader", "isolate-leader")),
         Mode("two-sites", ("switch-site", "cut-sites"), SITES, (0.8, 2.0), WorkloadSpec(6, 1, 3, 0.03, (16, 512), 3),
              512 * KIB, required=("switch-site", "cut-sites"), sites=("a", "b")),
+        Mode("two-shards", ("kill-leader", "isolate-leader"), (*PROCESSES, *PARTITIONS), (0.8, 2.0),
+             WorkloadSpec(9, 1, 0, 0.03, (16, 512)), 512 * KIB, required=("kill-leader", "isolate-leader"),
+             has_shards=True),
     )
 }  # fmt: skip
 """The modes by name."""

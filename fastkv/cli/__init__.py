@@ -18,7 +18,6 @@ Shared by the commands:
 * `docgen/`: generates the man page and the reference documentation
 """
 
-import difflib
 import importlib
 import os
 import sys
@@ -29,6 +28,7 @@ import click
 
 from fastkv.cli import umask
 from fastkv.support.extensions import DISABLING_VARIABLE
+from fastkv.support.permanent_objects import permanent_objects
 from fastkv.version import __version__
 
 EPILOG = "Exit status: 0 done, 1 failed, 2 usage error, 3 not found, 4 no leader or unreachable, 5 outcome unknown."
@@ -79,6 +79,15 @@ SUGGESTIONS = {"keys": "scan", "list": "scan", "ls": "scan", "rm": "del", "remov
 """The commands that do what other tools have these names for."""
 
 
+def _import_command(name: str) -> click.Command | None:
+    if (path := COMMANDS.get(ALIASES.get(name, name))) is None:
+        return None
+    module, _, attribute = path.partition(":")
+    command = getattr(importlib.import_module(module), attribute)
+    assert isinstance(command, click.Command)
+    return command
+
+
 class Commands(click.Group):
     """A group that imports commands on demand, so that `serve` and `get` start without the other commands' modules."""
 
@@ -90,13 +99,8 @@ class Commands(click.Group):
         """Import and return the named command, or return None if it does not exist."""
         from fastkv.cli.empty_values import refuse_empty_values
 
-        name = ALIASES.get(name, name)
-        if name not in COMMANDS:
-            return None
-        module, _, attribute = COMMANDS[name].partition(":")
-        command = getattr(importlib.import_module(module), attribute)
-        assert isinstance(command, click.Command)
-        return refuse_empty_values(command)
+        command = _import_command(name)
+        return command and refuse_empty_values(command)
 
     def main(
         self,
@@ -121,7 +125,11 @@ class Commands(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve a command name, and suggest the closest match for a misspelled one."""
         name = ALIASES.get(args[0], args[0])
-        matches = [] if name in COMMANDS else difflib.get_close_matches(name, COMMANDS, n=1)
+        if name in COMMANDS:
+            return super().resolve_command(context, args)
+        import difflib
+
+        matches = difflib.get_close_matches(name, COMMANDS, n=1)
         if name in SUGGESTIONS:
             matches = [SUGGESTIONS[name]]
         if matches and not args[0].startswith("-") and not context.resilient_parsing:
@@ -149,8 +157,11 @@ def main() -> None:
     umask.restrict()
     if sys.argv[1:2] == ["serve"]:
         os.environ.pop(DISABLING_VARIABLE, None)  # a node always uses the compiled codec
-    # Imported only now, because importing the codec reads that variable.
-    from fastkv.cli.error_handling import prepare_streams
+    with permanent_objects():
+        # Imported only now, because importing the codec reads that variable.
+        from fastkv.cli.error_handling import prepare_streams
 
-    prepare_streams()
+        prepare_streams()
+        if sys.argv[1:]:
+            _import_command(sys.argv[1])
     cli(prog_name="fastkv")

@@ -27,6 +27,7 @@ MODES = {
     "network-partition": "Partition the network: one-way, two-way, isolated leader, split and flapping.",
     "load-test-with-failures": "Inject both kinds of faults less often, with many more clients and larger values.",
     "two-sites": "Switch between two distant sites under faults. Then cut off the active one, and promote the other.",
+    "two-shards": "Inject both kinds of faults into a shard, while another shard forwards Redis commands to it.",
 }
 DEFAULT_OUTPUT = Path("data") / "chaos"
 SEED_LIMIT = 1 << 32

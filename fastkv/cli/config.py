@@ -47,9 +47,11 @@ def get_settings(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @click.argument("name")
 @click.argument("value")
 @cluster_options
-@shard_scope(Scope.ONE, changes=True)
+@shard_scope(Scope.NAMED)
 def set_setting(name: str, value: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Set NAME to VALUE on all nodes, until they restart. `fastkv config get` lists the names.
+
+    If there are several shards, this requires --shard, and covers the nodes of that shard.
 
     Exit status: 0 all nodes have the new value, 1 some did not answer.
 

@@ -4,7 +4,6 @@ import io
 import itertools
 import os
 import re
-import shutil
 import stat
 import sys
 from typing import BinaryIO
@@ -48,6 +47,8 @@ class ExecCommand(RawArgsCommand):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Split off the child command, then parse the remaining arguments."""
+        import shutil  # it loads three compression libraries, which no other command here needs
+
         own, child = _split_at_separator(args)
         if child and child[0].startswith("-"):    # not a program name, but an argument after its own --
             positional, child = _split_at_separator(child)

@@ -10,7 +10,7 @@ from fastkv.wire.shard_scope import Scope as Scope
 
 _shard_option = click.option(
     "--shard", metavar="NAME", expose_value=False, callback=store_in_context,
-    help="The shard to cover, if the cluster is sharded. [default: that of --endpoints]",
+    help="The shard to cover, if the cluster is sharded. See docs/shard-scopes.md.",
 )  # fmt: skip
 
 
@@ -24,16 +24,16 @@ class Declaration(NamedTuple):
 def shard_scope[Function: Callable[..., Any]](scope: Scope, *, changes: bool = False) -> Callable[[Function], Function]:
     """Return the decorator that declares a command's scope. Put it directly above the function.
 
-    A command with `Scope.ONE` gets --shard. It finds and names its shard with `shard_choice`.
+    A command with `Scope.ONE` or `Scope.NAMED` gets --shard. It finds its shard with `shard_choice`.
 
     Args:
         scope: What the command covers.
-        changes: Whether the command changes its shard, and so must be certain which one is meant.
+        changes: Whether a command with `Scope.ONE` changes its shard, and so must be certain which one is meant.
     """
 
     def declare(function: Function) -> Function:
         vars(function)["shard_scope"] = Declaration(scope, changes)
-        return _shard_option(function) if scope == Scope.ONE else function
+        return _shard_option(function) if scope & (Scope.ONE | Scope.NAMED) else function
 
     return declare
 

@@ -10,11 +10,11 @@ from fastkv.cli.client_factory import async_client, connect
 from fastkv.cli.node_status import canonical_address, connect_timeout, query_endpoints
 from fastkv.cli.output import COVERED_SHARD
 from fastkv.cli.reachable import find_addresses
-from fastkv.cli.scope import declaration_of
+from fastkv.cli.scope import Scope, declaration_of
 from fastkv.client import AsyncClient, Client
 from fastkv.client.addresses import parse_endpoints
 from fastkv.errors import FastKVError
-from fastkv.model.shard_map import Shard
+from fastkv.model.shard_map import ALL_SLOTS, Shard
 from fastkv.wire.shards import Ask, Description
 
 _CHOICE = "fastkv.shard_choice"
@@ -28,6 +28,7 @@ class Choice(NamedTuple):
     endpoints: str
     others: tuple[str, ...] = ()
     """The names of the other shards."""
+    has_all_slots: bool = True
 
 
 class _Survey(NamedTuple):
@@ -44,7 +45,8 @@ class _Survey(NamedTuple):
 
     def choose(self, name: str, endpoints: list[str]) -> Choice:
         """Return the choice of one of the shards."""
-        return Choice(name, ",".join(endpoints), tuple(sorted(self.shards.keys() - {name})))
+        others = tuple(sorted(self.shards.keys() - {name}))
+        return Choice(name, ",".join(endpoints), others, self.shards[name].slots == ALL_SLOTS)
 
 
 def connect_to_shard(endpoints: str, timeout_s: float) -> Client:
@@ -53,21 +55,27 @@ def connect_to_shard(endpoints: str, timeout_s: float) -> Client:
     return connect(choice.endpoints, timeout=timeout_s, cluster=choice.name)
 
 
-def select_shard(endpoints: str, timeout_s: float, *, cluster: str = "", must_answer: bool = True) -> Choice:
+def select_shard(
+    endpoints: str, timeout_s: float, *, cluster: str = "", must_answer: bool = True, alternative: str = ""
+) -> Choice:
     """Return the one shard that the running command covers, and name it. Later calls return the same shard.
 
-    Raises UsageError if the endpoints belong to several shards, unless one is named `cluster`. If no endpoint answers,
-    raises FastKVError or, without `must_answer`, returns them unchanged, for the command to report in its own way.
+    Raises UsageError, which ends with `alternative`, if there are several candidates and none is named `cluster`. If no
+    endpoint answers, raises FastKVError or, without `must_answer`, returns them unchanged, for the command to report.
     """
     meta = click.get_current_context().meta
     if _CHOICE not in meta:
         choices = _find_choices(endpoints, timeout_s, must_answer=must_answer)
         choice, *more = [each for each in choices if each.name == cluster] or choices
         if more:
+            subject = "there are" if _is_named_scope() else "--endpoints has nodes of"
             names = ", ".join(each.name for each in choices)
             raise click.UsageError(
-                f"--endpoints has nodes of several shards ({names}), but this command covers one: pass --shard NAME"
+                f"{subject} several shards ({names}), but this command covers one: pass --shard NAME{alternative}"
             )
+        if _is_named_scope() and not choice.has_all_slots and meta.get("fastkv.shard") is None:
+            # A restored shard knows of no other.
+            raise click.UsageError(f"shard {choice.name} lacks some slots: pass --shard {choice.name}{alternative}")
         meta[_CHOICE] = choice
         _announce(choice)
     selected: Choice = meta[_CHOICE]
@@ -100,21 +108,33 @@ def _announce(choice: Choice, *, is_one_of_several: bool = False) -> None:
 
 
 def _find_choices(endpoints: str, timeout_s: float, *, must_answer: bool) -> list[Choice]:
-    """Return the shard that --shard names or, without that option, each shard that has one of the endpoints."""
+    """Return the shard that --shard names or, without that option, each shard that the command could mean."""
     wanted = click.get_current_context().meta.get("fastkv.shard")
     must_answer = must_answer or wanted is not None
+    first: Description | str | None
     try:
         first = asyncio.run(_describe_any(endpoints, timeout_s if must_answer else connect_timeout(timeout_s)))
     except FastKVError:
         if must_answer:
             raise
         first = None
-    if first is None:
-        if wanted is not None:
+    if first is None or isinstance(first, str):
+        if wanted not in (None, first):     # a script may name a cluster that is yet to become a shard
             raise click.UsageError(f"cannot select shard {wanted!r}: the cluster at {endpoints} is not sharded")
         return [Choice("", endpoints)]
     survey = _survey(endpoints, first, timeout_s)
-    return _choose_by_endpoints(survey) if wanted is None else [_choose_by_name(survey, wanted)]
+    if wanted is not None:
+        return [_choose_by_name(survey, wanted)]
+    if _is_named_scope() and first.cluster.slots != ALL_SLOTS:
+        names = {*survey.endpoints, *(name for name, shard in survey.shards.items() if shard.slots)}
+        return [_choose_by_name(survey, name) for name in sorted(names)]
+    return _choose_by_endpoints(survey)
+
+
+def _is_named_scope() -> bool:
+    """Return whether the running command covers a single shard only if --shard names it."""
+    declaration = declaration_of(click.get_current_context().command)
+    return declaration is not None and Scope.NAMED in declaration.scope
 
 
 def _choose_by_name(survey: _Survey, name: str) -> Choice:
@@ -166,10 +186,11 @@ def _survey(endpoints: str, first: Description, timeout_s: float) -> _Survey:
     return survey
 
 
-async def _describe_any(endpoints: str, timeout_s: float) -> Description | None:
-    """Describe the cluster of whichever endpoint answers, or return None if that is not sharded."""
+async def _describe_any(endpoints: str, timeout_s: float) -> Description | str:
+    """Describe the cluster of whichever endpoint answers, or return its name if it is not sharded."""
     async with async_client(endpoints, timeout=timeout_s, follow_leader=False, db=0) as kv:
-        return await _describe(kv) if (await kv.status()).get("shards") else None
+        status = await kv.status()
+        return await _describe(kv) if status.get("shards") else str(status["cluster"])
 
 
 async def _describe(kv: AsyncClient) -> Description:

@@ -31,6 +31,7 @@ UNVERIFIED = (
 PARTIAL = (
     "warning: this backup has only the slots {slots} of shard {shard}; to back up all shards, use `fastkv shard backup`"
 )
+USE_SHARD_BACKUP = ", or back up all with `fastkv shard backup`"
 USE_DIRECTORY = "--directory names backups by date"
 
 
@@ -85,7 +86,7 @@ def snapshot() -> None:
     help="How long a node may take to create the snapshot.",
 )
 @json_option
-@shard_scope(Scope.ONE)
+@shard_scope(Scope.NAMED)
 def save(
     file: Path | str | None,
     directory: Path | None,
@@ -105,7 +106,7 @@ def save(
     If FILE is `-`, the backup is streamed to standard output, and the summary goes to standard error. If the command
     fails, its output is incomplete and cannot be restored.
 
-    If the cluster is sharded, this backs up one shard; `fastkv shard backup` backs up all.
+    If there are several shards, this requires --shard, and backs up that one. `fastkv shard backup` backs up all.
 
     \b
     Example:
@@ -122,7 +123,7 @@ def save(
         raise click.UsageError("--keep requires --directory, and --archive requires --keep")
     if archive is not None:
         require_server("--archive")
-    select = partial(select_shard, endpoints, CONNECT_TIMEOUT_S, cluster=cluster, must_answer=False)
+    select = partial(select_shard, endpoints, CONNECT_TIMEOUT_S, must_answer=False, alternative=USE_SHARD_BACKUP)
 
     def fetch(receive: Callable[..., Any]) -> Any:
         source = select()

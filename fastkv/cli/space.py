@@ -9,7 +9,16 @@ import click
 from fastkv.cli.client_factory import connect, selected_db
 from fastkv.cli.node_status import member_addresses
 from fastkv.cli.options import Seconds, cluster_options, db_option, endpoints_option, json_option
-from fastkv.cli.output import Exit, exit_on_error, exit_status_for, format_size, print_error, print_json, print_table
+from fastkv.cli.output import (
+    COVERED_SHARD,
+    Exit,
+    exit_on_error,
+    exit_status_for,
+    format_size,
+    print_error,
+    print_json,
+    print_table,
+)
 from fastkv.cli.scope import Scope, shard_scope
 from fastkv.cli.shard_choice import connect_to_shard, each_shard
 from fastkv.errors import FastKVError
@@ -49,11 +58,13 @@ def list_quotas(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @db_option("The database. Without it, the quota is for the whole cluster.")
 @click.option("--policy", type=click.Choice(POLICIES), help="Which keys the database evicts to stay within the quotas.")
 @cluster_options
-@shard_scope(Scope.ONE, changes=True)
+@shard_scope(Scope.NAMED)
 def set_quota(size: str | None, policy: str | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Set a quota of SIZE, such as 500MiB, or an eviction policy. A SIZE of 0 removes the quota.
 
     At its quota, a database evicts keys if it has a policy, and otherwise refuses the writes that add data.
+
+    Each shard has its own quotas. If there are several, this requires --shard.
 
     \b
     Example:
@@ -91,11 +102,12 @@ def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json:
     metavar="SECONDS", help="How long to wait for each node. The node continues after that.",
 )  # fmt: skip
 @json_option
-@shard_scope(Scope.ONE)
+@shard_scope(Scope.ALL | Scope.NAMED)
 def defrag(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Return the space of deleted data to the disk, on one member after another. They keep serving.
 
-    This also works on a full disk. A node does it by itself when most of its store is unused.
+    This also works on a full disk. A node does it by itself when most of its store is unused. Without --shard, this
+    covers all shards.
 
     \b
     Example:
@@ -117,7 +129,8 @@ def _defragment(address: str, timeout_s: float, as_json: bool) -> Exit:
             kv.status()     # so that an unreachable node does not take the whole timeout
             result = kv.admin({"do": "defrag"}, timeout=timeout_s)
     except FastKVError as error:
-        print_error(f"{address}: {error}", error.code, as_json=as_json)
+        shard = click.get_current_context().meta[COVERED_SHARD]
+        print_error(f"{address}{shard and f' of shard {shard}'}: {error}", error.code, as_json=as_json)
         return exit_status_for(error)
     if as_json:
         print_json(result)

@@ -37,6 +37,7 @@ class AdminMixin:
         Raises:
             ChangeRefused: The change is not possible now. Nothing was changed.
             RequestError: The request is invalid or not permitted.
+            Sharded: There are several shards, and "quota" or "configure" needs a client whose `cluster` names one.
             OutcomeUnknown: The response was lost. Check the cluster's state before retrying.
 
         Example:

@@ -611,6 +611,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             ValueError: An argument is invalid, or two arguments conflict.
             CursorExpired: During iteration, if the node has released the view. Restart the scan.
             OutOfHistory: During iteration, if `revision` is compacted or in the future.
+            Sharded: During iteration, if the range spans shards and has a `revision`, or if a client with
+                `follow_leader=False` would miss other shards. It may if it has `cluster`, or if the scan is stale.
 
         Example:
             async for item in kv.scan("user:", limit=10):

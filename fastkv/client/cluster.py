@@ -255,6 +255,7 @@ class Cluster:
         retry: RetryState,
         attempt: AttemptResult = None,
         db: int | None = None,
+        at_once: bool = False,
     ) -> Reply:
         """Execute a request that holds a slot, retrying until its deadline as far as `retry` allows.
 
@@ -271,7 +272,9 @@ class Cluster:
                     except FastKVError as error:
                         raise retry.outcome(error) from None
                 try:
-                    attempt = await connection.request(opcode, body, deadline, idempotent=retry.safe_to_resend, db=db)
+                    attempt = await connection.request(
+                        opcode, body, deadline, idempotent=retry.safe_to_resend, db=db, at_once=at_once
+                    )
                 except (DeadlinePassedError, ConnectionLostError) as failed:
                     attempt = failed
             if isinstance(attempt, DeadlinePassedError):

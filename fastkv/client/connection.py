@@ -243,14 +243,16 @@ class Connection(asyncio.BufferedProtocol):
         return self._reason is None and not self._retired
 
     async def request(
-        self, opcode: int, body: bytes, deadline: float, *, idempotent: bool = False, db: int | None = None
-    ) -> Reply:
+        self, opcode: int, body: bytes, deadline: float, *, idempotent: bool = False, db: int | None = None,
+        at_once: bool = False,
+    ) -> Reply:  # fmt: skip
         """Send a request and wait for its response until `deadline`, in loop time. `db` overrides the client's.
 
         If the node stops responding and another node is known, an `idempotent` request fails early with
         ConnectionLostError. That error and DeadlinePassedError report whether the request was sent.
 
-        A cancelled request that is still unsent is never sent, and a late response to it is ignored.
+        A cancelled request that is still unsent is never sent, and a late response to it is ignored. With `at_once`,
+        it does not wait for the other requests of this iteration.
         """
         self._check(len(body))
         if opcode == Opcode.ADMIN and has_password(body):
@@ -260,7 +262,7 @@ class Connection(asyncio.BufferedProtocol):
         self._last_id += 1
         request_id = self._last_id
         frame = encode_frame(opcode, 0, db, request_id, body)
-        pending = self._begin(request_id, PendingRequest(opcode, frame, self._loop, deadline, idempotent))
+        pending = self._begin(request_id, PendingRequest(opcode, frame, self._loop, deadline, idempotent), at_once)
         try:
             outcome: Reply | Exception = await pending.future
         finally:
@@ -296,10 +298,12 @@ class Connection(asyncio.BufferedProtocol):
         if body_bytes > self._frame_limit_bytes:
             raise TooLarge(f"request too large: {body_bytes} bytes; {self.address} accepts {self._frame_limit_bytes}")
 
-    def _begin(self, request_id: int, pending: PendingRequest) -> PendingRequest:
+    def _begin(self, request_id: int, pending: PendingRequest, at_once: bool = False) -> PendingRequest:
         self._pending[request_id] = pending
         self._unsent.append(pending)
-        if not self._flush_due:
+        if at_once:
+            self._flush()
+        elif not self._flush_due:
             self._schedule_flush()
         if pending.deadline < self._next_deadline:
             self._expire_at(pending.deadline)

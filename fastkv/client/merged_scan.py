@@ -8,7 +8,7 @@ from fastkv.client.connection import Reply
 from fastkv.client.marshalling import error_from_reply
 from fastkv.client.router import Route, Router, gather_all
 from fastkv.client.scan import Scan
-from fastkv.codec import FrameFlag, Status
+from fastkv.codec import Consistency, FrameFlag, Status
 from fastkv.errors import Sharded
 from fastkv.model.shard_map import slot_of_range
 from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_page, split_scan_page
@@ -16,6 +16,7 @@ from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_page, 
 MORE = b"more"
 """The cursor of a merged page. It is never sent."""
 NO_COMMON_REVISION = "each shard has its own revisions: scan a prefix that includes a {tag}, or omit `revision`"
+ONE_SHARD_ONLY = "the scan would cover only one shard: connect with follow_leader=True, or name the shard in `cluster`"
 
 
 class _Part(Scan):
@@ -51,8 +52,15 @@ class MergedScan(Scan):
         router, request = self._router, self._request
         if self._parts:
             return await self._merge_page()
-        if request.cursor or not router.follows:
+        if request.cursor:
             return await super()._request_page()
+        if not router.follows:
+            reply = await super()._request_page()
+            # A stale scan inspects the node's own copy.
+            is_intended = router.cluster_name or request.consistency == Consistency.STALE_READ
+            if reply.flags & FrameFlag.ONE_SHARD and not is_intended:
+                raise Sharded(ONE_SHARD_ONLY)
+            return reply
         if slot_of_range(request.start, request.end) is not None:
             return await router.send(request.start, self._timeout_s, self._request_from)
         if not router.shards and not (reply := await super()._request_page()).flags & FrameFlag.ONE_SHARD:

@@ -75,6 +75,7 @@ class Router:
 
     def __init__(self, endpoints: Sequence[Address], settings: Settings, *, exactly_once: bool) -> None:
         self._settings, self._exactly_once, self.follows = settings, exactly_once, settings.follow_leader
+        self.cluster_name = settings.cluster
         self.shards: list[Shard] = []
         self._routes: dict[str, Route] = {}
         self._search: asyncio.Task[None] | None = None

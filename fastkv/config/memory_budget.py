@@ -36,8 +36,6 @@ REQUEST_SHARES = {
 """A setting's default is at most this fraction of `limits.request_memory_bytes`, or else its default in 0.3."""
 WATCH_BYTES = 2 << 10
 """A watch, without its keys."""
-LMDB_DIRTY_BYTES = 512 * MIB
-"""LMDB writes the pages of a transaction to the file once it has this many in memory."""
 ADDRESS_SPACE_SHARE = 4
 """Under `ulimit -v`, a quarter each is for the budget, the code, the store's map, and a copy of the store."""
 
@@ -73,18 +71,18 @@ class MemoryBudget:
 
     @property
     def cache_bytes(self) -> int:
-        """The default of `storage.cache_bytes`."""
+        """The size to which the record cache of a large store grows, unless `storage.cache_bytes` is set."""
         return self.large_share(8)
 
     @property
     def max_memtable_bytes(self) -> int:
         """The size to which the memtable of a large store grows."""
-        return self.share(20) if self.checkpoint_bytes == sys.maxsize else 0
+        return self.share(20)
 
     @property
-    def checkpoint_bytes(self) -> int:
-        """The pages of the store that checkpoints may change, which LMDB holds in memory."""
-        return self.share(8) if self.share(8) < LMDB_DIRTY_BYTES else sys.maxsize
+    def resident_bytes(self) -> int:
+        """The size of a store that fits in the page cache, with the second copy that a checkpoint makes."""
+        return self.share(4)
 
     @property
     def prev_values_bytes(self) -> int:

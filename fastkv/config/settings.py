@@ -412,11 +412,12 @@ class StorageSettings:
     memtable_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 4 * GIB,
         "A checkpoint starts when this much data has changed. With millions of keys or elements, the threshold can "
-        "grow to this value per 500,000 of them, up to 1/20 of a memory budget of 4 GiB or more.",
+        "grow to this value for each million after the first, up to 1/20 of the memory budget.",
     )
     cache_bytes: int = integer(
         0, "bytes", 0, 64 * GIB,
-        "The size of the record cache. 0: a share of the memory budget; less than 32 KiB: no cache.",
+        "The size of the record cache. 0: a tenth of the live bytes but at least 64 MiB, within its share of the "
+        "memory budget; less than 32 KiB: no cache.",
     )
     checkpoint_age_s: int = integer(
         0, "s", 0, 86_400,

@@ -6,10 +6,14 @@ the GIL to the store's thread so rarely that the memtable would fill up, and all
 """
 
 from collections.abc import Callable
+from itertools import chain
 from operator import length_hint
 
+from fastkv._core.state.apply import Table
+from fastkv._core.state.capacity.usage import usage_entries
 from fastkv._core.state.memory.memtable import Memtable
-from fastkv.kv.store import Changes, Items, StoreMeta
+from fastkv._core.state.store.summary_blocks import lease_fields
+from fastkv.kv.store import Changes, Items, StoreMeta, SummaryChanges
 
 FULLNESS_AT_START, FULLNESS_AT_END = 0.05, 0.75
 """Target fullness of the next memtable at the first and last key written. The remaining time is for the commit."""
@@ -21,10 +25,21 @@ MAX_DELAY_TICKS = 20
 """Pacing holds writes back for at most this long at a time, so that it never makes one time out."""
 
 
+def take_summary_changes(table: Table, frozen: Memtable) -> SummaryChanges:
+    """Return what the memtable that a table has just frozen changes in the store's summary."""
+    usage = table.usage.take_changes()
+    changes_leases, table.leases.keys_changed = table.leases.keys_changed, False
+    return lambda: chain(lease_fields(frozen) if changes_leases else (), usage_entries(usage))
+
+
 class Checkpoint:
     """A frozen state, kept across retries until it is stored. `fullness()` is the next memtable's, from 0 to 1."""
 
-    def __init__(self, data: Memtable, system_records: Items, meta: StoreMeta, fullness: Callable[[], float]) -> None:
+    def __init__(
+        self, data: Memtable, system_records: Items, meta: StoreMeta, fullness: Callable[[], float],
+        summary: SummaryChanges | None = None,
+    ) -> None:  # fmt: skip
+        self._summary = summary
         self._data, self._system_records, self._fullness = data, system_records, fullness
         self._left = data.items()
         self._written_at_tick = 0.0
@@ -34,7 +49,7 @@ class Checkpoint:
     @property
     def changes(self) -> Changes:
         """The changes, for the store's writer thread."""
-        return Changes(self._items, lambda: self._system_records, self._is_behind)
+        return Changes(self._items, lambda: self._system_records, self._is_behind, self._summary)
 
     def _items(self) -> Items:
         self._left = self._data.items()

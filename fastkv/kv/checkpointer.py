@@ -17,7 +17,8 @@ from typing import Final
 from fastkv._core.state.apply import Table
 from fastkv._core.state.memory.arena import release_spare_chunk
 from fastkv.kv.change_history import ChangeHistory
-from fastkv.kv.checkpoint import Checkpoint
+from fastkv.kv.checkpoint import Checkpoint, take_summary_changes
+from fastkv.kv.replay_cache import ReplayCache
 from fastkv.kv.scan_views import ScanViews
 from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
 from fastkv.support.invariants import require
@@ -25,11 +26,11 @@ from fastkv.support.invariants import require
 HARD_LIMIT = 2
 """While checkpoints fail, the memtable may grow to this multiple of `memtable_bytes`. Then writes are refused."""
 
-LARGE_STORE_KEYS = 2_000_000
-"""Number of keys at which a store counts as large."""
+KEYS_PER_MEMTABLE = 1_000_000
+"""Before a checkpoint, a large store accumulates `memtable_bytes` of changes for each further million keys.
 
-KEYS_PER_MEMTABLE = 500_000
-"""A large store accumulates `memtable_bytes` of changes per this many keys before a checkpoint."""
+The first million gets none, because the node's other buffers take about as much memory as its keys would.
+"""
 
 KEYS_PER_PAGE: Final = 64
 """A page of a collection counts as this many keys, because a change of any of its elements rewrites it."""
@@ -39,6 +40,8 @@ MAX_DELETED_RUN_KEYS: Final = 30_000
 
 KEY_REPLAY_NS: Final = 6000
 """Estimated CPU time to replay the first change of a key, which searches the store and extends the memtable."""
+SAVED_KEY_REPLAY_NS: Final = 1500
+"""The same if the replay cache has the key's old record."""
 ENTRY_REPLAY_NS: Final = 1500
 """The same for each entry."""
 BYTE_REPLAY_NS: Final = 8
@@ -56,7 +59,7 @@ CACHE_WARM_KEYS_PER_TICK = 2000
 """Keys copied from a flushed memtable into the cache per tick. This takes a few tenths of a millisecond."""
 
 URGENT_WARM_KEYS_PER_TICK = 20_000
-"""The same while writes wait for the next checkpoint, which cannot start before the copy is complete."""
+"""The same while the next checkpoint is due, because it cannot start before the copy is complete."""
 
 SLOW_RETRIES = 30
 """The mirror is reported as slow once a checkpoint has taken this many retry intervals."""
@@ -87,7 +90,6 @@ class CheckpointPolicy:
     cheap_bytes: int = NEVER
     """A checkpoint is due by age only if it rewrites at most this much per `age_ticks`, plus the size of its log."""
     retry_ticks: int = 1
-    max_unstored_bytes: int = NEVER
     margin_bytes: int = IN_FLIGHT_MARGIN_BYTES
     """How far committed entries may take the memtable beyond its hard limit."""
     has_mirror: bool = False
@@ -106,10 +108,11 @@ class Checkpointer:
         table: Table,
         history: ChangeHistory,
         scan_views: ScanViews,
+        replay_cache: ReplayCache,
         applied_meta: Callable[[], StoreMeta],
     ) -> None:
         self._policy, self._store, self._table, self._history = policy, store, table, history
-        self._scan_views, self._applied_meta = scan_views, applied_meta
+        self._scan_views, self._replay_cache, self._applied_meta = scan_views, replay_cache, applied_meta
         self._memtable_bytes = policy.memtable_bytes
         self.stored_index = store.meta.applied_index
         """Index of the last entry in the store. Recovery needs only the log after it."""
@@ -126,9 +129,9 @@ class Checkpointer:
         """Whether a checkpoint is being written. No snapshot can be installed until it finishes."""
         self.lags = False
         """Whether a leader should hold writes back until the next tick, so that the checkpoint can catch up."""
-        self.unstored_limit_bytes = policy.max_unstored_bytes
-        """The limit on `unstored_bytes`, for the memory or the disk."""
-        self._disk_limit_bytes = NEVER
+        self.unstored_limit_bytes = NEVER
+        """The disk's limit on `unstored_bytes`."""
+        self._stored_live_bytes = self._frozen_live_bytes = table.usage.live_bytes
         self._store_bytes = self._frozen_store_bytes = 0
         self._is_requested = policy.has_mirror
         self._is_disk_short = self._awaits_rotation = False
@@ -147,11 +150,9 @@ class Checkpointer:
         """
         table = self._table
         keys = table.key_count + table.active_count       # deleted keys also count as changes
-        keys += KEYS_PER_PAGE * table.private_count
-        if keys < LARGE_STORE_KEYS:
-            return limit_bytes
+        keys += KEYS_PER_PAGE * table.private_count - KEYS_PER_MEMTABLE
         policy = self._policy
-        return max(limit_bytes, min(keys // KEYS_PER_MEMTABLE * policy.memtable_bytes, policy.max_memtable_bytes))
+        return max(limit_bytes, min(keys * policy.memtable_bytes // KEYS_PER_MEMTABLE, policy.max_memtable_bytes))
 
     @property
     def _due_bytes(self) -> int:
@@ -163,12 +164,12 @@ class Checkpointer:
     @property
     def log_limit_bytes(self) -> int:
         """The log size that triggers a checkpoint, and roughly the amount of log compacted after one."""
-        return min(self._scaled_limit(self._policy.log_bytes), self._disk_limit_bytes // 2)
+        return min(self._scaled_limit(self._policy.log_bytes), self.unstored_limit_bytes // 2)
 
     def limit_disk(self, limit_bytes: int, store_bytes: int, *, is_short: bool) -> None:
         """Keep `unstored_bytes` within a limit, for a store of this size. On a short disk, free pages early."""
-        self._disk_limit_bytes, self._store_bytes, self._is_disk_short = limit_bytes, store_bytes, is_short
-        self.unstored_limit_bytes = min(limit_bytes, self._policy.max_unstored_bytes)
+        self.unstored_limit_bytes, self._store_bytes, self._is_disk_short = limit_bytes, store_bytes, is_short
+        self._replay_cache.consider_disk(store_bytes, is_short=is_short)
 
     @property
     def _rewritten_bytes(self) -> int:
@@ -185,7 +186,8 @@ class Checkpointer:
         """The estimated CPU time to replay the entries since the last checkpoint began."""
         table = self._table
         entries = table.applied_index - (self.stored_index if self._frozen is None else self._frozen.meta.applied_index)
-        replay_ns = table.active_count * KEY_REPLAY_NS + entries * ENTRY_REPLAY_NS
+        key_ns = SAVED_KEY_REPLAY_NS if self._replay_cache.is_wanted else KEY_REPLAY_NS
+        replay_ns = table.active_count * key_ns + entries * ENTRY_REPLAY_NS
         return replay_ns + self.log_bytes * BYTE_REPLAY_NS + self.work * WORK_REPLAY_NS
 
     def _is_worthwhile(self, intervals: int) -> bool:
@@ -201,8 +203,14 @@ class Checkpointer:
         return self._frozen_store_bytes + self._active_store_bytes
 
     @property
+    def growth_bytes(self) -> int:
+        """By how much the changes in memory have increased the live bytes."""
+        stored = self._stored_live_bytes
+        return max(self._table.usage.live_bytes, self._frozen_live_bytes, stored) - stored
+
+    @property
     def waits_for_store(self) -> bool:
-        """Whether more changes might not fit the disk or the memory. If a checkpoint fails, waiting would not help."""
+        """Whether more changes might not fit the disk. If a checkpoint fails, waiting would not help."""
         if self._history.is_behind:
             return True
         return self.unstored_bytes > self.unstored_limit_bytes and self.error is None
@@ -273,6 +281,8 @@ class Checkpointer:
             return not self.is_writing and self._retry_in <= 0
         if self._table.is_flushing:
             return False            # the last checkpoint is still being copied into the cache
+        if self._replay_cache.is_replaying and not self._waiters and not self.is_behind:
+            return False            # it would read the store before the node serves
         if self._table.applied_index == self.stored_index:
             # An empty checkpoint compares the mirror with the store, in case it was restored to an older state.
             return self._is_requested or (self._policy.has_mirror and self._writing_ticks >= self._policy.age_ticks)
@@ -319,7 +329,8 @@ class Checkpointer:
         if (fatal := self._fatal) is not None:
             raise fatal
         if self._table.is_flushing:
-            self._table.warm_cache(URGENT_WARM_KEYS_PER_TICK if self.is_behind else CACHE_WARM_KEYS_PER_TICK)
+            is_awaited = self.is_behind or self._table.active_bytes >= self._due_bytes
+            self._table.warm_cache(URGENT_WARM_KEYS_PER_TICK if is_awaited else CACHE_WARM_KEYS_PER_TICK)
         self.lags = self._frozen is not None and self._frozen.pace_writes(passed, self._reserve_used)
         self._retry_in -= passed
         self._writing_ticks += passed
@@ -340,10 +351,13 @@ class Checkpointer:
             raise AssertionError("cannot start a checkpoint while an entry is partly applied")
         if self._frozen is None:
             meta = self._applied_meta()
-            self._frozen_store_bytes = self._active_store_bytes
+            self._frozen_store_bytes, self._frozen_live_bytes = self._active_store_bytes, self._table.usage.live_bytes
             self.last_rewritten_bytes = self._rewritten_bytes
-            self._frozen = Checkpoint(self._table.rotate(), self._table.take_system_changes(), meta, self._fullness)
+            data = self._table.rotate()
+            summary = take_summary_changes(self._table, data)
+            self._frozen = Checkpoint(data, self._table.take_system_changes(), meta, self._fullness, summary)
             self._scan_views.on_memtable_rotated()
+            self._replay_cache.on_memtable_rotated()
             self.log_bytes = self.work = self._age = 0
             self._is_requested = self._awaits_rotation = False
         self.is_writing, self._writing_ticks = True, 0
@@ -370,6 +384,7 @@ class Checkpointer:
             self._table.active_bytes / budget_bytes,
             2 * self._active_store_bytes / self.unstored_limit_bytes,
             self._replay_ns / self._policy.replay_ns,
+            self.log_bytes / max(1, self.log_limit_bytes),
         )
 
     def _checkpoint_done(self, error: BaseException | None) -> None:
@@ -377,11 +392,12 @@ class Checkpointer:
         self.is_writing = False
         self.error = error
         if error is None:
-            self.stored_index = self._frozen.meta.applied_index
+            self.stored_index, self._stored_live_bytes = self._frozen.meta.applied_index, self._frozen_live_bytes
             # The pages that a commit frees can be reused only after the next one.
             self._is_requested = self._is_disk_short and self._frozen_store_bytes > 0
             self._frozen, self._frozen_store_bytes = None, 0
             self._table.flushed()
+            self._replay_cache.on_memtable_stored()
             self.completed += 1
             self._notify_waiters(None)
         elif isinstance(error, StoreFull):
@@ -394,6 +410,7 @@ class Checkpointer:
     def restart(self) -> None:
         """Drop the frozen state, because the store has installed a snapshot."""
         self.stored_index = self._store.meta.applied_index
+        self._stored_live_bytes = self._frozen_live_bytes = self._table.usage.live_bytes
         self._frozen, self._awaits_rotation, self._is_requested = None, False, self._policy.has_mirror
         self.error = self._fatal
         self.log_bytes = self.work = self._age = self._retry_in = self._frozen_store_bytes = 0

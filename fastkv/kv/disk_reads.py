@@ -33,7 +33,7 @@ class DiskReader:
     def defer(self, wanted: bytes | Span | None, serve: Callable[[], object], fail: Callable[[int], object]) -> None:
         """Queue `wanted` and call `serve()` once it is fetched, or `fail(status)` if the read is refused.
 
-        With None, the read only lets the event loop run first.
+        With None, the read waits for what is already queued, or only lets the event loop run first.
         """
         if len(self._reads) >= MAX_DEFERRED_READS:
             fail(Status.OVERLOADED)
@@ -50,10 +50,9 @@ class DiskReader:
 
     def request_fetch(self) -> int:
         """Start a fetch unless one is running, and return the ticket that covers everything queued so far."""
-        if self._started > self.done:
-            return self._started + 1
-        self._begin()
-        return self._started
+        if self._started == self.done:
+            self._begin()
+        return self._started + bool(self._table.fetch_queue)
 
     def _begin(self) -> None:
         self._started += 1
@@ -61,7 +60,7 @@ class DiskReader:
 
     def _finished(self) -> None:
         self.done = self._started
-        if self._table.fetch_queue or (self._reads and self._reads[-1][0] > self.done):
+        if self._table.fetch_queue:
             self._begin()
         self.serve_deferred()
         self.wake()

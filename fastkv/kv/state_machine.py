@@ -20,9 +20,11 @@ from fastkv.kv.checkpointer import Checkpointer, CheckpointPolicy
 from fastkv.kv.disk_reads import DiskReader
 from fastkv.kv.long_reads import LongReads
 from fastkv.kv.range_reads import RangeReaders
+from fastkv.kv.read_ahead import ReadAhead
+from fastkv.kv.replay_cache import ReplayCache
 from fastkv.kv.scan_views import ScanViews
 from fastkv.kv.scanner import Scanner
-from fastkv.kv.store import HistoryStore, Store, StoreMeta
+from fastkv.kv.store import HistoryStore, ReplayStore, Store, StoreMeta
 from fastkv.model.capabilities import UNKNOWN, Capabilities, capabilities_of
 from fastkv.model.raft_log_types import Segment
 from fastkv.model.sites import Promotion, is_timed, timeline_of, untimed_first_revision
@@ -49,8 +51,10 @@ class StateMachine:
         history_bytes: int = 64 << 20,
         history_age_ticks: int = 1 << 40,
         history_files: HistoryStore | None = None,
+        replay_files: ReplayStore | None = None,
         max_prev_bytes: int = MAX_BYTES_PER_ENTRY,
         cache_bytes: int = 0,
+        small_cache_bytes: int = 0,
         slice_work: int = SLICE_WORK,
         own_limits: RequestLimits | None = None,
         wake: Callable[[], object] = lambda: None,
@@ -75,6 +79,7 @@ class StateMachine:
             store_is_warm=store.is_warm,
             store_measure=store.measure,
             cache_bytes=cache_bytes,
+            small_cache_bytes=small_cache_bytes,
             slice_work=slice_work,
         )
         self.table.max_prev_bytes = max_prev_bytes
@@ -109,7 +114,11 @@ class StateMachine:
             renew=self.table.renew,
         )
         self.scanner = Scanner(store, self.table, self.history, self.scan_views)
-        self.checkpointer = Checkpointer(checkpoints, store, self.table, self.history, self.scan_views, self._meta)
+        self._replay_cache = ReplayCache(self.table, replay_files, checkpoints.retry_ticks)
+        self.read_ahead = ReadAhead(self.table, self.disk_reader, self._replay_cache)
+        self.checkpointer = Checkpointer(
+            checkpoints, store, self.table, self.history, self.scan_views, self._replay_cache, self._meta
+        )
         self.ranges = RangeReaders(store, self.table, self.disk_reader, self.history, view_ttl_ticks, buffer_bytes)
         self.on_applied: Callable[[Segment, int, int], object] | None = None
         """If set, receives the segment and the first and last index of the entries that `apply` has applied."""
@@ -136,16 +145,18 @@ class StateMachine:
         """Apply the committed entries `first` to `last`, appending their results to `results` if given.
 
         Returns the index of the last entry applied. It is less than `last` in two cases. If the results or the work
-        have grown large, the caller delivers the results, and applies the rest unless `is_paused`. If the next entry
-        needs a record from disk or has paused, possibly nothing is applied: `waiting_for_fetch` or `is_applying` is
-        true, and the caller applies the rest later.
+        have grown large, or a chunk of the replay cache ends, the caller delivers the results, and applies the rest
+        unless `is_paused`. If the next entry needs a record from disk or has paused, possibly nothing is applied:
+        `waiting_for_fetch` or `is_applying` is true, and the caller applies the rest later.
 
         Raises AssertionError if the entries are out of order or corrupt. The node must then stop.
         """
         if first != self.applied_index + 1:
             raise AssertionError(f"cannot apply entry {first} after entry {self.applied_index}")
+        if last > self._replay_cache.next_index and self._applying is None:
+            last = min(last, self._replay_cache.load())
         table, start, stop = self.table, first - segment.first_index, last - segment.first_index + 1
-        work = table.work
+        work, queued = table.work, len(table.fetch_queue)
         if self._applying is None and not self.ticket and not table.may_pause(segment.batch):
             stop = table.apply(segment.batch, start, stop, first, results, False)
         else:
@@ -153,8 +164,8 @@ class StateMachine:
                 last, stop = first, start + 1
             stop = self._apply_in_fiber(segment, start, stop, results)
         self.checkpointer.work += table.work - work
-        if stop <= last - segment.first_index and table.fetch_queue:
-            self.ticket = self.disk_reader.request_fetch()
+        if stop <= last - segment.first_index and len(table.fetch_queue) > queued:
+            self.ticket = self.read_ahead.wait_for(segment, segment.first_index + stop, queued)
         if stop == start:
             return self.applied_index
         last = segment.first_index + stop - 1
@@ -248,6 +259,7 @@ class StateMachine:
     def tick(self, passed: int = 1) -> None:
         """Advance time by `passed` ticks. Raises the checkpoint's error if one failed fatally."""
         self.checkpointer.tick(passed)
+        self._replay_cache.tick(passed)
         self.scan_views.tick(passed)
         self.ranges.tick(passed)
         self.table.history.now += passed
@@ -270,11 +282,13 @@ class StateMachine:
         self.applied_term = meta.applied_term
         self._set_membership(meta.membership)
         self.ticket = 0
+        self._replay_cache.restart()
         self.checkpointer.restart()
 
     def close(self) -> None:
-        """Close all views, so that the store can be closed."""
+        """Close the replay cache and all views, so that the store can be closed."""
         self.scan_views.close()
         self.long_reads.fail_all(Status.SHUTTING_DOWN)
         if self._applying is not None:
             self._applying.cancel()
+        self._replay_cache.close()

@@ -5,7 +5,7 @@ All keys are internal keys; see `_core/internal_key.pyx`.
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 if TYPE_CHECKING:  # a client-only installation imports this module to save backups
     from fastkv._core.state.capacity.usage import Usage
@@ -29,6 +29,10 @@ class StoreMeta:
 Items = Iterable[tuple[bytes, bytes | None]]
 """(key, record) pairs. The record is None for a deleted key."""
 
+SummaryEntries = Iterable[tuple[bytes, int]]
+"""(key, number) pairs, in key order: lease fields, and then the entries of `Usage`. The number 0 deletes an entry."""
+SummaryChanges = Callable[[], SummaryEntries]
+
 
 @dataclass(frozen=True, slots=True)
 class Changes:
@@ -40,6 +44,10 @@ class Changes:
     """Sessions, idempotency keys, leases, the cluster time, the auth document and delete revisions."""
     urgent: Callable[[], bool] = lambda: True
     """Whether to write without throttling. The writer thread polls this."""
+    summary: SummaryChanges | None = None
+    """What changes in the results of `Store.leased` and `measure`. Without it, those must read all records."""
+    summary_records: Callable[[], Items] = tuple
+    """The same as the store has encoded it."""
 
 
 class StoreFull(Exception):
@@ -162,6 +170,39 @@ class HistoryStore(Protocol):
         """Drop everything, and continue after `revision`. `is_gap` says whether peers may have the earlier changes."""
 
 
+class ReplayChunk(NamedTuple):
+    """Some records of one state; see `replay_cache`."""
+
+    applied_index: int
+    state_hash: int
+    records: bytes
+
+
+class ReplayStore(Protocol):
+    """Keeps chunks for the next start, without a guarantee. Only `read` and `close` may wait for a disk."""
+
+    small_store_bytes: int
+    """A store of up to this size needs none."""
+
+    def read(self) -> Iterator[ReplayChunk]:
+        """Yield the chunks of earlier runs, by applied index."""
+
+    def append(self, chunk: ReplayChunk) -> None:
+        """Add a chunk."""
+
+    def seal(self) -> None:
+        """Mark the added chunks for `remove_sealed`, and those of earlier runs if all have been read."""
+
+    def remove_sealed(self) -> None:
+        """Remove the marked chunks."""
+
+    def clear(self) -> None:
+        """Remove all chunks."""
+
+    def close(self) -> None:
+        """Finish writing."""
+
+
 class StoreView(Protocol):
     """A point-in-time view of the store."""
 
@@ -205,7 +246,7 @@ class Store(Protocol):
         """Return (key, lease field) for every key with a lease or a deadline."""
 
     def measure(self, usage: Usage) -> None:
-        """Add every record to `usage`."""
+        """Set an empty `usage` to that of the records."""
 
     def view(self) -> StoreView:
         """Open a view of the store's current content."""

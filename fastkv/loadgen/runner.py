@@ -13,6 +13,7 @@ from typing import Any, Literal
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.loadgen.generator import drive
+from fastkv._core.loadgen.histogram import Histogram
 from fastkv._core.loadgen.redis_workload import RedisGenerator, RedisWorkload
 from fastkv._core.loadgen.workload import Workload
 from fastkv.client.addresses import Address, parse_endpoints
@@ -94,6 +95,7 @@ def run(
     max_seconds: float = 60.0,
     seed: int = 1,
     on_progress: Callable[[int], object] | None = None,
+    latencies: Histogram | None = None,
     tls: LoadTls | None = None,
     credentials: bytes = b"",
     trusted_network: bool = False,
@@ -106,6 +108,7 @@ def run(
 
     `on_progress(responses)` is called about ten times per second. If it returns True, nothing more is sent, and the run
     ends once the requests in flight are answered. An exception from it, or KeyboardInterrupt, ends the run immediately.
+    The run's latencies are also added to `latencies`.
 
     Raises OSError if a connection cannot be opened, and ValueError for invalid parameters.
     """
@@ -118,7 +121,8 @@ def run(
             opened.callback(sockets[-1].close)
         return drive(
             sockets, workload, depth=depth, count=count, rate=rate, max_seconds=max_seconds, seed=seed,
-            on_progress=on_progress, generator=RedisGenerator() if isinstance(workload, RedisWorkload) else None,
+            on_progress=on_progress, latencies=latencies,
+            generator=RedisGenerator() if isinstance(workload, RedisWorkload) else None,
         )  # fmt: skip
 
 

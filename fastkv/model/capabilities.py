@@ -28,6 +28,10 @@ class Capabilities:
         """The users' document records that authentication was on, and that its roles list all their channels."""
         self.foundings: Final = version >= 12
         """The membership has the cluster's identity."""
+        self.no_proxy_login: Final = version >= 12
+        """No node can return to a release whose ordinary Redis port serves only one shard, so none admits Envoy."""
+        self.relayed_shard_channels: Final = version >= 12
+        """Shards relay the messages of shard channels, so the ordinary Redis port serves those of any slot."""
         self.site_copies: Final = version >= 12
         """Sites confirm entries and merge their users, and a shard that has gone back before a split yields."""
         self.revision_clock: Final = version >= 12

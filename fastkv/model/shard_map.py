@@ -9,7 +9,7 @@ from binascii import crc_hqx
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from fastkv.model.sites import DEFAULT_SITE
@@ -50,6 +50,7 @@ def ranges_of(slots: int) -> Iterator[tuple[int, int]]:
         yield run.start(), run.end() - 1
 
 
+@lru_cache(maxsize=256)     # each request on all shards makes them describe themselves twice
 def format_slots(slots: int) -> str:
     """Return slots as text."""
     return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges_of(slots))

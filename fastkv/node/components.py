@@ -188,8 +188,9 @@ class Components:
             listeners=listeners, guard=self.guard, origin=self._origin, clock=host.clock,
         )  # fmt: skip
         self.pop_recovery = PopRecovery(
-            parameters, raft, machine, ingress, self.outbox, gossip=self.gossip, run=self.time.read_clocks().run
-        )
+            parameters, raft, machine, ingress, self.outbox, gossip=self.gossip, run=self.time.read_clocks().run,
+            is_guest_running=self.command_leader.has_heard_from,
+        )  # fmt: skip
         self.recent_reads = RecentReads(raft, machine, host.transport, parameters)
         engine.set_revision_clock(self.recent_reads.seconds_since)
 
@@ -224,8 +225,8 @@ class Components:
     def _writes_released(self) -> None:
         self.proposer.route_waiting()
 
-    def _commands_refused(self, batch_id: int, executed: int, status: int) -> None:
-        self.commands.handle_refusal(batch_id, executed, status)
+    def _commands_refused(self, origin: int, batch_id: int, executed: int, status: int) -> None:
+        self.commands.handle_refusal(origin, batch_id, executed, status)
 
     def _commands_answered(self, outcomes: bytes) -> None:
         self.commands.deliver(outcomes)

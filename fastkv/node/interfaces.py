@@ -69,8 +69,8 @@ class Listeners:
     """Counts a large reply, or returns False if it has to wait."""
     on_message: Callable[[bytes, bytes, bool, int], object]
     """Receives the channel and the message of each PUBLISH by a script, whether it was SPUBLISH, and its index."""
-    relay: Callable[[bytes, bytes], object]
-    """Receives each PUBLISH by a script that this node has executed, for the other shards."""
+    relay: Callable[[bytes, bytes, bool], object]
+    """Receives the messages of the scripts that this node has executed, without their index, for the other shards."""
     on_entries_skipped: Callable[[], object]
     """Called when a snapshot has replaced entries, whose messages are then never delivered."""
     has_subscribers: Callable[[], bool]

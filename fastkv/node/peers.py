@@ -66,6 +66,10 @@ class Peers:
         self._parts.gossip.broadcast_soon()
         self._parts.ingress.request_wake()
 
+    def has_reported(self, field: str) -> bool:
+        """Return whether the last report of any peer has this field."""
+        return any(field in status.report for status in self._parts.gossip.last_statuses().values())
+
     def watch_reports(self, field: str, on_change: Callable[[], None]) -> None:
         """Call `on_change` whenever this field of a peer's report has changed."""
         self._parts.gossip.report_watchers[field] = on_change

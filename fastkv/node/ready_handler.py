@@ -29,6 +29,8 @@ class ReadyHandler:
         self._persist(ready)
         if ready.committed:
             parts.applier.enqueue(ready.committed)
+        elif ready.segments:
+            parts.applier.read_ahead()
         for state in ready.reads:
             parts.reads.confirmed(state.context, state.index)
         for context in ready.reads_failed:

@@ -1,11 +1,12 @@
 """What sharding needs from a node's log. `service/shards` decides when."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from fastkv._core.codes import Kind, Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
+from fastkv._core.redis.encoding.forwarded import find_outcomes
 from fastkv._core.state.shards.shard_state import copy_entries
 from fastkv._core.state.shards.slots import Slots
 from fastkv.kv.state_machine import StateMachine
@@ -59,7 +60,7 @@ class ShardLog:
 
     def changed(self) -> None:
         """Follow the applied record."""
-        self._time.is_standby = self._machine.table.shard.position > 0
+        self._time.is_standby = self.is_standby
         for callback in self.on_change:
             callback()
 
@@ -74,6 +75,11 @@ class ShardLog:
         """Return whether the cluster is the source or the standby of a split."""
         slots = self._machine.table.slots
         return slots is not None and slots.record.split is not None and not slots.is_restored
+
+    @property
+    def is_standby(self) -> bool:
+        """Whether the cluster still replays the log of its source."""
+        return self._machine.table.shard.position > 0
 
     @property
     def leads(self) -> bool:
@@ -117,6 +123,21 @@ class ShardLog:
             machine.applied_index, self._sample_hash(), time_ms if term >= machine.applied_term else 0,
             self._time.recorded_lag_ms, sum(map(len, batches)), b"".join([batch.data for batch in batches]),
         )  # fmt: skip
+
+    def is_recent(self, index: int, max_lag: int) -> bool:
+        """Return whether the log has all entries after an index, and at most `max_lag` of them are applied."""
+        log = self._raft.log
+        return max(log.base_index, self._machine.applied_index - max_lag) <= index <= log.last_index
+
+    def find_outcomes(self, after: int, origin: int, batch_id: int) -> Iterator[list[bytes] | None]:
+        """Yield the outcomes of a batch in the applied entries, a page at a time; None if some are compacted."""
+        while after < self._machine.applied_index:
+            if after < self._raft.log.base_index:
+                yield None
+                return
+            page = read_page(self._raft.log, after + 1, ENTRIES_BYTES, self._machine.applied_index - after)
+            after = page[-1].last_index
+            yield [each for segment in page for each in find_outcomes(segment.batch, origin, batch_id)]
 
     def _sample_hash(self) -> int:
         """Return the state hash, or 0 if it is too soon to compute it again."""

@@ -51,6 +51,11 @@ class NodeState:
         return self._raft.leader
 
     @property
+    def term(self) -> int:
+        """The current term."""
+        return self._raft.term
+
+    @property
     def commit_index(self) -> int:
         """The highest index known to be committed."""
         return self._raft.commit_index

@@ -14,8 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv._core.log.wal_writer import WalWriter
+from fastkv.storage.lmdb.part_writer import PART_BYTES
 from fastkv.storage.wal.segments import fill_with_zeros, reserve_space
-from fastkv.storage.write_back import CHUNK_BYTES, Throttle, write_back
+from fastkv.storage.write_back import Throttle
 from fastkv.support.fsync import sync_file
 
 LOG_BYTES = 16 << 20
@@ -97,7 +98,7 @@ def _append(log: WalWriter, fd: int, tickets: itertools.count[int], should_conti
 
 
 class _Checkpoints:
-    """A context manager that writes simulated checkpoints on a thread, and waits for the last one on exit."""
+    """A context manager that writes the parts of simulated checkpoints on a thread, until its exit."""
 
     def __init__(self, path: Path, log: WalWriter) -> None:
         self.nbytes = 0
@@ -120,13 +121,12 @@ class _Checkpoints:
 
     def _run(self) -> None:
         began = time.monotonic()
-        chunk = os.urandom(CHUNK_BYTES)
+        part = os.urandom(PART_BYTES)
         fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             while not self._ended:
-                for offset in range(0, CHECKPOINT_BYTES, CHUNK_BYTES):
-                    self.nbytes += os.pwrite(fd, chunk, offset)
-                write_back(fd, self._throttle)
+                self.nbytes += os.pwrite(fd, part, self.nbytes % CHECKPOINT_BYTES)
+                time.sleep(self._throttle.pause_s())
                 sync_file(fd, data_only=True)
         except OSError as failure:
             self._failure = failure

@@ -13,7 +13,7 @@ from fastkv.config import NodeConfig
 from fastkv.errors import DamagedStore, StorageError
 from fastkv.raft import Membership
 from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, LAST_CORRUPTION_FILE, DataDirectory
-from fastkv.storage.lmdb.format import CHECKSUMS_FILE, CORRUPT_FILE, DATA_FILE, LOCK_FILE, decode_meta
+from fastkv.storage.lmdb.format import CHECKSUMS_FILES, CORRUPT_FILE, DATA_FILE, LOCK_FILE, decode_meta
 from fastkv.storage.lmdb.verify import read_raw_meta
 from fastkv.storage.wal.check import check_log
 from fastkv.storage.wal.format import log_identity
@@ -39,7 +39,7 @@ def discard_corrupt_store(config: NodeConfig, directory: DataDirectory, error: D
         sync_directory(store)
     if (ready := store.with_name("store.ready")).exists():      # it may be the corrupt one
         shutil.rmtree(ready)
-    for name in (LOCK_FILE, CHECKSUMS_FILE):
+    for name in (LOCK_FILE, *CHECKSUMS_FILES):
         (store / name).unlink(missing_ok=True)
     # The empty store that awaits a snapshot must not replace the earlier corrupt one.
     files = [file for file in (store / DATA_FILE, store / CORRUPT_FILE) if file.exists()]

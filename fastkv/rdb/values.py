@@ -17,7 +17,6 @@ import math
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import islice
 
 from fastkv.rdb.cursor import Cursor, Unpacker
 from fastkv.rdb.kinds import END, EXPIRING_HASH, PACKED_EXPIRING_HASH, VALKEY_EXPIRING_HASH
@@ -30,7 +29,8 @@ LISTPACK_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 PLAIN_NODE = 1
 DELETED, SAME_FIELDS = 1, 2
 """The flags of a stream entry."""
-UNKNOWN_COUNT = (1 << 64) - 1
+UNKNOWN_COUNT = MAX_ID_PART = (1 << 64) - 1
+SMALL_INTEGERS = [b"%d" % number for number in range(0x80)]
 LAST_FIELD_DEADLINE_MS = (1 << 46) - 1
 """Redis' limit, in the year 4199. Valkey has none."""
 UNOWNED = b"unowned"
@@ -82,9 +82,10 @@ def _listpack(data: bytes) -> Iterator[bytes]:
             yield data[start : at - 1]
             continue
         if first < 0x80:
-            size = 1
-            yield b"%d" % first
-        elif 0xC0 <= first < 0xE0:
+            at += 2
+            yield SMALL_INTEGERS[first]
+            continue
+        if 0xC0 <= first < 0xE0:
             size = 2
             yield b"%d" % ((((first & 0x1F) << 8 | data[at + 1]) ^ 0x1000) - 0x1000)
         elif first in LISTPACK_INTEGERS:
@@ -195,28 +196,26 @@ def _id(cursor: Cursor) -> bytes:
     return b"%d-%d" % (cursor.length(), cursor.length())
 
 
-def _stream_node(base: bytes, cells: Iterator[bytes]) -> Iterator[Row]:
+def _stream_node(base: bytes, cells: list[bytes]) -> Iterator[Row]:
     """Yield the entries of a node. Their IDs are relative to `base`, and they may share the first entry's fields."""
-
-    def take(count: int) -> list[bytes]:
-        if len(taken := list(islice(cells, count))) != count:
-            raise ValueError("a stream node is incomplete")
-        return taken
-
     base_ms, base_sequence = struct.unpack(">QQ", base)
-    live, deleted, field_count = map(int, take(3))
-    fields = take(field_count + 1)[:-1]
+    live, deleted, field_count = map(int, cells[:3])
+    if not 0 <= field_count < len(cells):
+        raise ValueError("a stream node is incomplete")
+    shared, at = [cell for field in cells[3 : 3 + field_count] for cell in (field, b"")], 4 + field_count
     for _ in range(live + deleted):
-        flags, ms, sequence = map(int, take(3))
+        flags, ms, sequence = int(cells[at]), int(cells[at + 1]), int(cells[at + 2])
+        start = at + 3 if flags & SAME_FIELDS else at + 4
+        at = start + 1 + (field_count if flags & SAME_FIELDS else 2 * int(cells[at + 3]))
+        if not start < at <= len(cells):
+            raise ValueError("a stream node is incomplete")
+        pairs = cells[start : at - 1]
         if flags & SAME_FIELDS:
-            pairs = [cell for pair in zip(fields, take(field_count), strict=True) for cell in pair]
-        else:
-            pairs = take(2 * int(take(1)[0]))
-        take(1)
+            shared[1::2], pairs = pairs, shared
         if not flags & DELETED:
-            yield b"entry", b"%d-%d" % ((base_ms + ms) % (1 << 64), (base_sequence + sequence) % (1 << 64)), *pairs
-    if next(cells, None) is not None:
-        raise ValueError("a stream node has more entries than it declares")
+            yield b"entry", b"%d-%d" % (base_ms + ms & MAX_ID_PART, base_sequence + sequence & MAX_ID_PART), *pairs
+    if at != len(cells):
+        raise ValueError("a stream node does not have as many entries as it declares")
 
 
 def _stream_group(version: int, cursor: Cursor) -> Iterator[Row]:
@@ -242,7 +241,7 @@ def _stream_group(version: int, cursor: Cursor) -> Iterator[Row]:
 
 def _stream(version: int, cursor: Cursor) -> Iterator[Row]:
     for _ in range(cursor.length()):
-        yield from _stream_node(cursor.string(), cursor.cells(_listpack))
+        yield from _stream_node(cursor.string(), list(cursor.cells(_listpack)))
     added, last_id, highest_deleted = cursor.length(), _id(cursor), b"0-0"
     if version >= 2:
         _, highest_deleted, added = _id(cursor), _id(cursor), cursor.length()

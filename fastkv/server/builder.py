@@ -36,6 +36,7 @@ from fastkv.storage.history_files import HistoryFiles
 from fastkv.storage.lmdb.disk_space import DiskSpace
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.replay_files import ReplayFiles
 from fastkv.storage.time_lag import LagFile
 from fastkv.storage.wal.wal import Wal
 from fastkv.storage.write_back import Throttle
@@ -71,6 +72,8 @@ MAX_BUSY_MS = 1500
 
 CHECKPOINT_AGE_S = 30
 """The age at which changes are checkpointed if that is cheap, unless `storage.checkpoint_age_s` is set."""
+SMALL_CACHE_BYTES = 64 << 20
+"""By default, the record cache grows beyond this only with the data. The page cache has the same records."""
 CHEAP_CHECKPOINT_BYTES = 2 << 20
 """A checkpoint is cheap if it rewrites this much per `CHECKPOINT_AGE_S`, which is 6 GB a day."""
 CHECKPOINT_REPLAY_NS = 10 * 10**9
@@ -124,6 +127,7 @@ class NodeBuilder:
             node_id=config.node_id,
             map_bytes=storage.lmdb_map_bytes,
             early_map_bytes=map_share_bytes(),
+            resident_bytes=memory.resident_bytes,
             post_to_loop=post_to_loop,
             max_views=limits.snapshots + config.backup.max_concurrent,      # each has a read transaction
             verify_bytes=storage.verify_bytes,
@@ -142,11 +146,13 @@ class NodeBuilder:
             buffer_bytes=memory.queue_bytes,
             max_view_bytes=memory.scan_bytes,
             cache_bytes=storage.cache_bytes or memory.cache_bytes,
+            small_cache_bytes=storage.cache_bytes or SMALL_CACHE_BYTES,
             max_views=limits.snapshots,
             view_ttl_ticks=self._ticks(limits.snapshot_ttl_s * 1000),
             first_view_id=int.from_bytes(os.urandom(8), "little"),
             history_bytes=config.history.bytes,
             history_files=self.history_files,
+            replay_files=ReplayFiles(directory.store_path, storage.verify_bytes),
             max_prev_bytes=memory.prev_values_bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             own_limits=RequestLimits(limits.request_memory_bytes, limits.request_duration_ms, limits.entry_bytes),
@@ -166,7 +172,6 @@ class NodeBuilder:
         policy = CheckpointPolicy(
             memtable_bytes=storage.memtable_bytes,
             max_memtable_bytes=memory.max_memtable_bytes,
-            max_unstored_bytes=memory.checkpoint_bytes,
             log_bytes=storage.checkpoint_wal_bytes,
             age_ticks=self._ticks((storage.checkpoint_age_s or CHECKPOINT_AGE_S) * 1000),
             retry_ticks=self._ticks(1000),

@@ -29,7 +29,7 @@ def create_listeners(layers: Layers, channels: PubSubRegistry, admit_reply: Call
         on_auth_change=lambda: layers.service.authenticator.reload(),
         admit_reply=admit_reply,
         on_message=lambda *message: layers.redis.clients.script_messages.deliver(*message),
-        relay=lambda channel, message: layers.service.topology.publish(channel, message),
+        relay=lambda *message: layers.service.topology.publish(*message),
         on_entries_skipped=partial(channels.close_listeners, "a snapshot has skipped scripts' messages", 0),
         has_subscribers=channels.has_subscribers,
         count_subscribers=lambda channel, sharded: layers.redis.clients.counts.receiver_count(channel, sharded),

@@ -284,6 +284,7 @@ class Runtime:
         listeners = ServiceListeners(
             on_published=channels.deliver_received,
             on_gap=channels.close_listeners,
+            on_tracked_forwarded=lambda requests: self.redis.track_forwarded(requests),
             on_auth_switched=self._on_auth_switched,
             on_rejoin=partial(self._rejoin, directory),
             admit_reply=self._client_memory.admit_reply,
@@ -308,8 +309,7 @@ class Runtime:
         self.redis = RedisServer(
             config, self.service, channels, node=node, outbox=node.outbox, ingress=node.commands.ingress,
             path=node.commands, cursors=node.commands.engine.cursors, pop_recovery=node.pop_recovery, peers=node.peers,
-            on_disconnect=lambda session: self._trial_recorder.on_disconnect(session), encryption=encryption,
-            backups=backups,
+            encryption=encryption, backups=backups,
         )  # fmt: skip
         self.http = HttpServer(
             self.service, config.limits, tracing=self._tracing, encryption=encryption,
@@ -339,7 +339,7 @@ class Runtime:
     def _create_observers(self, directory: DataDirectory) -> None:
         config = self.config
         self._clients = Clients(self.service, self.binary, self.redis, self.http, self.etcd)
-        self._trial_recorder = TrialRecorder(directory.path, self.service, self.binary, self.redis, self.http)
+        self._trial_recorder = TrialRecorder(directory.path, self.service, self.binary)
         RevokedConnections(self.service.authenticator, self.binary, self.redis, config.limits.request_timeout_ms / 1000)
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
         if self.etcd is not None:

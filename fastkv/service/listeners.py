@@ -15,6 +15,8 @@ class ServiceListeners:
     """Receives a message that was published on another node: its channel, its text, and whether it was SPUBLISH."""
     on_gap: Callable[[str, int], object]
     """Receives the reason why this node has missed messages, and for how long at least the gap has been over."""
+    on_tracked_forwarded: Callable[[bytes], object]
+    """Receives a batch of Redis requests with clients that cache keys, before it goes to another shard."""
     on_auth_switched: Callable[[], object]
     """Called after authentication was turned on or off."""
     on_rejoin: Callable[[], None]

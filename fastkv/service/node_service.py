@@ -34,6 +34,9 @@ from fastkv.service.cluster.message_gaps import MessageGaps
 from fastkv.service.cluster.peer_requests import Links, PeerRequests
 from fastkv.service.cluster.sites import LOCAL_ACTIONS, SiteService
 from fastkv.service.cross_shard.access import Forwarder
+from fastkv.service.cross_shard.command_routes import CommandRoutes, Common
+from fastkv.service.cross_shard.guest_commands import GuestCommands
+from fastkv.service.cross_shard.routed_commands import RoutedCommands
 from fastkv.service.cross_shard.service import CrossShardService
 from fastkv.service.diagnostics import reports
 from fastkv.service.listeners import ServiceListeners
@@ -165,8 +168,19 @@ class NodeService:
             listeners.list_nodes,
         )  # fmt: skip
         self.shards, self.local_shard, self.topology = shards, shards.local, shards.topology
-        self.announcer, self._site_users = shards.announcer, shards.site_users
+        self.announcer, self._site_users, self.change_streams = shards.announcer, shards.site_users, shards.streams
+        self.listening, self.remote_receivers = shards.listening, shards.receivers
         self.cross_shard = CrossShardService(config, self.kv, shards, shards.local, shards.topology, forwarder)
+        ingress, outbox = node.commands.ingress, node.outbox
+        common = Common(
+            config, forwarder, shards.topology, self.commands, self.scripts, ingress.tickets, self.peers.spawn,
+            flush=lambda: self._wake() if outbox.flush() else None, on_tracked=listeners.on_tracked_forwarded,
+        )  # fmt: skip
+        self.routes = CommandRoutes(common, shards.local)
+        self.routed_commands = RoutedCommands(self.routes, self.commands)
+        self.guest_commands = GuestCommands(
+            config, node, node.commands, ingress, self.scripts, node.shard, outbox, self.peers.spawn
+        )
         self.access_upgrade = AccessUpgrade(
             config.auth, node, node.guard, self.authenticator, shards, shards.local, shards.users
         )
@@ -254,10 +268,10 @@ class NodeService:
         deliver = partial(self._on_published, channel, message, sharded)
         self.held_messages.add(deliver, len(channel) + len(message), is_early=after_index > self.applied_index)
 
-    def _on_relayed(self, channel: bytes, message: bytes) -> None:
-        if channel not in self.internal_channels:
-            self.publish(channel, message)
-            self.receive_published(channel, message, 0)
+    def _on_relayed(self, channel: bytes, message: bytes, sharded: bool) -> None:
+        if sharded or channel not in self.internal_channels:
+            self.publish(channel, message, sharded=sharded)
+            self.receive_published(channel, message, 0, sharded=sharded)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
@@ -267,7 +281,7 @@ class NodeService:
         """
         action = request.get("do")
         scope = ADMIN_SCOPES.get(str(action))
-        if scope == Scope.ONE:
+        if scope in (Scope.ONE, Scope.NAMED):
             deliver = partial(self._deliver_labelled, deliver)
         if action == "members":
             self._submit(request, deliver)

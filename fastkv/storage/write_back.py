@@ -2,7 +2,7 @@
 
 A sync waits for all I/O that was submitted to the disk before it, for any file. A log append that is queued after 100
 MB waits for 100 ms or more; after 1 MB, for a few milliseconds. So files are flushed in small chunks, with pauses as
-long as the log has waited. docs/adr/0004-lmdb-checkpoints.md has the measurements.
+long as the log has waited.
 """
 
 import ctypes

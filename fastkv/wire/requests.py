@@ -4,8 +4,10 @@ A request has the same form on its own and as a step of a transaction. `db` is i
 enclosing transaction or, without one, database 0. An empty `end` means no upper bound.
 """
 
+import io
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
+from itertools import chain
 
 from fastkv.codec import TXN_ETCD_RULES, CommandFlag, Consistency, LeaseOp, Opcode
 from fastkv.wire import transactions
@@ -247,9 +249,13 @@ def encode_txn(txn: Txn, enclosing_db: int = 0, *, nested: bool = False) -> Incr
     The transaction's own database is never named in a step.
     """
     db = enclosing_db if txn.db is None else txn.db
-    compares = [compare._replace(db=None) if compare.db == db else compare for compare in txn.compares]
-    steps = []
-    for step in (*txn.then, *txn.otherwise):
+    flags = TXN_ETCD_RULES if txn.etcd_rules and not nested else 0
+    encoded = io.BytesIO()
+    encoded.write(transactions.encode_outline(len(txn.compares), len(txn.then), len(txn.otherwise), flags=flags))
+    for compare in txn.compares:
+        encoded.write((compare._replace(db=None) if compare.db == db else compare).encode())
+        yield
+    for step in chain(txn.then, txn.otherwise):
         if isinstance(step, Txn):
             opcode, body, _ = transactions.write_step(Opcode.TXN, b"", (yield from encode_txn(step, db, nested=True)))
         elif isinstance(step, Get):
@@ -258,11 +264,6 @@ def encode_txn(txn: Txn, enclosing_db: int = 0, *, nested: bool = False) -> Incr
             opcode, body, _ = transactions.scan_step(scan_request(step))
         else:
             opcode, body, _ = transactions.write_step(*encode_write(step), write_flags(step))
-        steps.append(transactions.Step(opcode, body, None if step.db == db else step.db))
+        encoded.write(transactions.Step(opcode, body, None if step.db == db else step.db).encode())
         yield
-    parts = []
-    flags = TXN_ETCD_RULES if txn.etcd_rules and not nested else 0
-    for part in transactions.encode_parts(compares, steps[: len(txn.then)], steps[len(txn.then) :], flags):
-        parts.append(part)
-        yield
-    return b"".join(parts)
+    return encoded.getvalue()

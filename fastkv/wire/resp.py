@@ -11,6 +11,8 @@ MAX_HEADER_BYTES = 32
 MAX_TEXT_BYTES = 1 << 20
 """The limits on a line with a number, and on a status or an error."""
 ARRAY, STRING, INTEGER, STATUS, ERROR = b"*$:+-"
+ONE_SHARD_CAPABILITY = b"fastkv-shard"
+"""After `REPLCONF capa`: the client visits each shard itself. Redis and release 0.6 ignore it."""
 
 Argument = bytes | str | int
 Command = Sequence[Argument]

@@ -15,8 +15,10 @@ class Scope(enum.Flag):
     """It is executed by the shard of its keys. Another shard redirects it or, over HTTP, forwards it."""
     ALL = enum.auto()
     """It covers all shards, whichever receives it."""
+    NAMED = enum.auto()
+    """It covers the shard that the caller names, because one shard's result could pass for that of the whole store."""
     ONE = enum.auto()
-    """It covers one shard, and says so."""
+    """It is about a node, or about one shard and its members, and says which."""
     REFUSED = enum.auto()
     """It fails on a shard, and changes nothing."""
     NO_CLUSTER = enum.auto()
@@ -33,8 +35,9 @@ OPCODE_SCOPES: dict[Opcode, Scope] = {
     Opcode.GET_AND_DELETE: Scope.KEY,
     Opcode.TXN: Scope.KEY,
     Opcode.WATCH: Scope.KEY,
-    Opcode.SCAN: Scope.KEY | Scope.ONE,             # by key if the range is within one hash tag
-    Opcode.DELETE_RANGE: Scope.KEY | Scope.ALL | Scope.ONE,     # one if HELLO has named the shard
+    Opcode.SCAN: Scope.KEY | Scope.NAMED,           # by key if the range is within one hash tag
+    Opcode.DELETE_RANGE: Scope.KEY | Scope.ALL | Scope.NAMED,
+    Opcode.BACKUP: Scope.NAMED,
     Opcode.LEASE: Scope.REFUSED,
     Opcode.LEASES: Scope.ALL,                       # no shard has any
     Opcode.STATUS: Scope.ONE,
@@ -44,10 +47,9 @@ OPCODE_SCOPES: dict[Opcode, Scope] = {
     Opcode.HELLO: Scope.ONE,
     Opcode.PING: Scope.ONE,
     Opcode.SESSION: Scope.ONE,
-    Opcode.BACKUP: Scope.ONE,
-    Opcode.COMPACT: Scope.ONE,
+    Opcode.COMPACT: Scope.ONE,                      # its argument is a revision of that shard
 }
-"""The scope of each opcode that a client may send, except ADMIN."""
+"""The scope of each opcode that a client may send, except ADMIN. A client names a shard in its HELLO."""
 
 ADMIN_SCOPES: dict[str, Scope] = {
     "members": Scope.ONE,
@@ -62,14 +64,14 @@ ADMIN_SCOPES: dict[str, Scope] = {
     "rules": Scope.ALL,
     "access": Scope.ONE,        # a shard's copy of the users may lag
     "quotas": Scope.ONE,
-    "quota": Scope.ONE,
+    "quota": Scope.NAMED,
     "defrag": Scope.ONE,
     "usage": Scope.ONE,
     "hotkeys": Scope.ONE,
     "slowlog": Scope.ONE,
     "clients": Scope.ONE,
     "settings": Scope.ONE,
-    "configure": Scope.ONE,
+    "configure": Scope.NAMED,
     "backup_saved": Scope.ONE,
     "backup_claim": Scope.ONE,
     "shard": Scope.ONE,

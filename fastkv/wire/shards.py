@@ -2,12 +2,13 @@
 
 import json
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from enum import IntEnum
+from enum import Enum, IntEnum
 from typing import Any, NamedTuple
 
 from fastkv.model.shard_map import Shard, ShardRecord, ShardStage, Split, field
+from fastkv.wire.resp import InvalidResp, RespReader, encode_command
 
 UNSHARDED = ShardStage.UNSHARDED.value
 STANDBY = ShardStage.STANDBY.value
@@ -23,9 +24,18 @@ TAKEOVER = "the takeover of its slots"
 """The change that both a source and the command line wait for; see `describe_lacking`."""
 SITES_WAIT_S = 1.0
 """How long a node waits for its other sites before it answers `Ask.LACKING_SITES`."""
+CHANGES_WAIT_S = 0.5
+"""How long a node waits for a change before it answers `Ask.CHANGES` without one."""
 
+KeyChange = tuple[int, int, int, bytes]
+"""A revision, a `KeyEvent`, a database and a key. A change without a notification has the event 255."""
+
+_CHANGES, _CHANGE = struct.Struct("<QQ"), struct.Struct("<QBBH")
 _ENTRIES = struct.Struct("<QQQqI")
 _MESSAGE = struct.Struct("<II")
+_SHARDED = 1 << 31
+"""In the length of a message's channel: it is a shard channel. Since protocol version 12."""
+CHANNEL_MARK, SHARD_CHANNEL_MARK = b"c", b"s"
 
 
 class Ask(IntEnum):
@@ -45,6 +55,31 @@ class Ask(IntEnum):
     """Messages for this shard were lost. A `u64` follows: how many nanoseconds ago the last one was."""
     LACKING_SITES = 9
     """The sites whose promotion would lose a change that is committed now; see `encode_sites`."""
+    REDIS_BATCH = 10
+    """Redis requests on keys of this shard, from the clients of another shard's node."""
+    REDIS_COMMAND = 11
+    """This shard's part of a Redis command that covers all shards; see `Part`."""
+    CHANGES = 12
+    """The keys that have changed after the `u64` revision that follows; see `Changes`. Without one, none."""
+
+
+class Part(Enum):
+    """What `Ask.REDIS_COMMAND` asks for. The request is a RESP array of this and its words; the response is RESP2."""
+
+    COMMAND = b"command"
+    """The words are a Redis command, which is executed on this shard only."""
+    READY = b"ready"
+    """OK if the node would execute a change now."""
+    KEY_COUNT = b"key-count"
+    """The number of keys in the shard's own slots."""
+    CURSOR = b"cursor"
+    """The key of the SCAN cursor in the word, or nil."""
+    LIBRARIES = b"libraries"
+    """The name and the digest of each function library that matches the word."""
+    PATTERNS = b"patterns"
+    """The patterns that have a subscriber."""
+    RECEIVERS = b"receivers"
+    """The shard's epoch, and the receivers of each word, which is a channel after its mark."""
 
 
 @dataclass(frozen=True)
@@ -77,6 +112,8 @@ class Description:
     """The cluster's protocol version."""
     has_other_sites: bool = False
     """Whether the cluster has sites that could be promoted, and answers `Ask.LACKING_SITES`."""
+    listening_shards: tuple[str, ...] = ()
+    """The shards, which may include this one, that the node knows to need the messages of all shard channels."""
 
     @property
     def shards(self) -> list[Shard]:
@@ -127,6 +164,7 @@ class Description:
             is_unsubscribing=field(fields, "is_unsubscribing", bool),
             protocol_version=field(fields, "protocol_version", int),
             has_other_sites=field(fields, "has_other_sites", bool, False),
+            listening_shards=tuple(field(fields, "listening_shards", list, [])),
         )
 
 
@@ -223,20 +261,79 @@ class Entries(NamedTuple):
         return cls._make((*_ENTRIES.unpack_from(body), body[_ENTRIES.size :]))
 
 
-def encode_message(channel: bytes, message: bytes) -> bytes:
+class Changes(NamedTuple):
+    """The response to `Ask.CHANGES`: all changes up to `revision`."""
+
+    revision: int
+    slots_revision: int
+    """The revision at which the shard's slots last changed."""
+    data: bytes
+    """From `encode_changes`."""
+
+    def encode(self) -> bytes:
+        """Return the body of the response."""
+        return _CHANGES.pack(self.revision, self.slots_revision) + self.data
+
+    @classmethod
+    def decode(cls, body: bytes) -> Changes:
+        """Decode a response. Raise ValueError if it is truncated."""
+        if len(body) < _CHANGES.size:
+            raise ValueError(f"truncated response with changes: it has {len(body)} bytes")
+        return cls._make((*_CHANGES.unpack_from(body), body[_CHANGES.size :]))
+
+    def changes(self) -> Iterator[KeyChange]:
+        """Yield the changes in order. Raise ValueError if the last is truncated."""
+        data, at = self.data, 0
+        while at < len(data):
+            start = at + _CHANGE.size
+            revision, event, db, key_bytes = _CHANGE.unpack_from(data, at) if start <= len(data) else (0, 0, 0, 0)
+            if (at := start + key_bytes) > len(data):
+                raise ValueError("truncated change in a SHARD response")
+            yield revision, event, db, data[start:at]
+
+
+def encode_changes(changes: Iterable[KeyChange]) -> bytes:
+    """Encode changes for `Changes.data`."""
+    return b"".join([_CHANGE.pack(revision, event, db, len(key)) + key for revision, event, db, key in changes])
+
+
+def encode_message(channel: bytes, message: bytes, sharded: bool = False) -> bytes:
     """Encode one of the messages of `Ask.PUBLISH`."""
-    return b"".join((_MESSAGE.pack(len(channel), len(message)), channel, message))
+    return b"".join((_MESSAGE.pack(len(channel) | _SHARDED * sharded, len(message)), channel, message))
 
 
-def decode_messages(body: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each channel and message. Raise ValueError if the last is truncated."""
+def decode_messages(body: bytes) -> Iterator[tuple[bytes, bytes, bool]]:
+    """Yield the arguments of `encode_message` for each message. Raise ValueError if the last is truncated."""
     at = 0
     while at < len(body):
         start = at + _MESSAGE.size
         channel_bytes, message_bytes = _MESSAGE.unpack_from(body, at) if start <= len(body) else (0, 0)
+        sharded, channel_bytes = channel_bytes >= _SHARDED, channel_bytes % _SHARDED
         if (at := start + channel_bytes + message_bytes) > len(body):
             raise ValueError("truncated message in a SHARD request")
-        yield body[start : start + channel_bytes], body[start + channel_bytes : at]
+        yield body[start : start + channel_bytes], body[start + channel_bytes : at], sharded
+
+
+def encode_part(part: Part, words: Sequence[bytes]) -> bytes:
+    """Encode the request after `Ask.REDIS_COMMAND`."""
+    return encode_command([part.value, *words])
+
+
+def decode_part(body: bytes) -> tuple[Part, list[bytes]]:
+    """Return the part and its words. Raise ValueError if the request is invalid."""
+    try:
+        parsed = RespReader(only_commands=True).feed(body)
+    except InvalidResp as error:
+        raise ValueError(str(error)) from None
+    if not parsed or parsed[0][1] != len(body):
+        raise ValueError("expected exactly one array in RESP")
+    name, *words = parsed[0][0]
+    return Part(name), words
+
+
+def is_unknown_ask(message: str) -> bool:
+    """Return whether an error is that of a node whose release lacks the `Ask`."""
+    return message.endswith("is not a valid Ask")
 
 
 def moved_slot(message: str) -> int | None:

@@ -4,8 +4,8 @@
 """
 
 import binascii
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, NoReturn
 
 from fastkv.codec import MAX_KEY_BYTES, CompareTarget, Relation, prefix_end
@@ -80,14 +80,19 @@ class Operation(NamedTuple):
 class Document:
     """A parsed transaction."""
 
-    compares: list[Compare]
-    then: list[Operation]
-    otherwise: list[Operation]
+    compares: list[Compare] = field(default_factory=list)
+    then: list[Operation] = field(default_factory=list)
+    otherwise: list[Operation] = field(default_factory=list)
+    then_steps: list[Step] = field(default_factory=list)
+    otherwise_steps: list[Step] = field(default_factory=list)
 
     def request(self, db: int | None = None) -> Txn:
-        """Return the transaction as a request in database `db`."""
-        then, otherwise = ([operation.step for operation in branch] for branch in (self.then, self.otherwise))
-        return Txn(self.compares, then, otherwise, db)
+        """Return the transaction as a request in database `db`. It shares this object's lists."""
+        return Txn(self.compares, self.then_steps, self.otherwise_steps, db)
+
+    def lists(self) -> tuple[list[Any], ...]:
+        """Return the lists that hold all of its objects."""
+        return self.compares, self.then, self.otherwise, self.then_steps, self.otherwise_steps
 
     def encode(self) -> bytes:
         """Return the argument of TXN."""
@@ -100,10 +105,21 @@ def parse_transaction(document: object, value_limit_bytes: int | None = None) ->
 
 
 def parse_incrementally(
-    document: object, value_limit_bytes: int | None, max_steps: int | None = None
+    document: object, value_limit_bytes: int | None, max_steps: int | None = None, parsed: list[Document] | None = None
 ) -> Incremental[Document]:
-    """Parse as `parse_transaction` does, yielding after each comparison and step."""
-    return _Parser(value_limit_bytes, max_steps).transaction("", document, 0)
+    """Parse as `parse_transaction` does, yielding after each comparison and step.
+
+    `parsed` receives each transaction when it starts, so that the caller can free them in steps, even after an error.
+    """
+    return _Parser(value_limit_bytes, max_steps, [] if parsed is None else parsed).transaction("", document, 0)
+
+
+def too_many_steps(max_steps: int) -> str:
+    """Return the text of the error for a transaction with more comparisons and steps."""
+    return (
+        f"a transaction may have at most {max_steps} comparisons and steps; split it, or raise "
+        "limits.request_memory_bytes"
+    )
 
 
 def range_within(prefix: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -137,14 +153,16 @@ class _Object:
         encoded = name + BASE64 in self.fields
         if encoded and name in self.fields:
             self.fail(f"{name} is given twice, as text and as base64")
-        field = name + BASE64 if encoded else name
-        text = self.fields.get(field, "")
+        given = name + BASE64 if encoded else name
+        text = self.fields.get(given, "")
+        if isinstance(text, bytes):     # a long string, which the server has decoded in steps
+            return text
         if not isinstance(text, str):
-            self.fail(f"{field} must be a string")
+            self.fail(f"{given} must be a string")
         try:
             return binascii.a2b_base64(text, strict_mode=True) if encoded else text.encode()
         except ValueError as error:
-            self.fail(f"{field} is not base64: {error}" if encoded else f"{name} is not UTF-8; use {name}{BASE64}")
+            self.fail(f"{given} is not base64: {error}" if encoded else f"{name} is not UTF-8; use {name}{BASE64}")
 
     def bound(self, name: str) -> bytes:
         """Return a key or a prefix; empty if it is missing."""
@@ -201,7 +219,8 @@ class _Object:
 class _Parser:
     """Parses one document, and counts its steps across nested transactions."""
 
-    def __init__(self, value_limit_bytes: int | None, max_steps: int | None) -> None:
+    def __init__(self, value_limit_bytes: int | None, max_steps: int | None, parsed: list[Document]) -> None:
+        self._parsed = parsed
         self._max_steps = max_steps
         self._value_limit_bytes = value_limit_bytes
         self._steps = 0
@@ -210,31 +229,29 @@ class _Parser:
         obj = _Object(place, value, ("if", "then", "else"))
         if depth == MAX_LEVELS:
             obj.fail(f"transactions may be nested at most {MAX_LEVELS} deep", "TRANSACTION_TOO_LARGE")
-        document = Document([], [], [])
+        self._parsed.append(document := Document())
         for each in self._elements(obj, "if"):
             document.compares.append(_compare(*each))
             yield
-        for part, operations in (("then", document.then), ("else", document.otherwise)):
+        branches = ("then", document.then, document.then_steps), ("else", document.otherwise, document.otherwise_steps)
+        for part, operations, steps in branches:
             for each in self._elements(obj, part):
                 operations.append((yield from self._operation(*each, depth)))
+                steps.append(operations[-1].step)
                 yield
         return document
 
     def _elements(self, obj: _Object, part: str) -> Iterator[tuple[str, object]]:
         """Return the location and the value of each element of a list."""
         elements = obj.fields.get(part, [])
-        if not isinstance(elements, list):
+        if not isinstance(elements, Sequence) or isinstance(elements, str | bytes):
             obj.fail(f"{part} must be a list")
         place = f"{obj.place}.{part}" if obj.place else part
         if len(place) > PLACE_CHARS:
             place = "..." + place[-PLACE_CHARS:].partition(".")[2]
         self._steps += len(elements)
         if self._max_steps is not None and self._steps > self._max_steps:
-            message = (
-                f"{place}: a transaction may have at most {self._max_steps} comparisons and steps; split it, or raise "
-                "limits.request_memory_bytes"
-            )
-            raise DocumentError(message, "TRANSACTION_TOO_LARGE")
+            raise DocumentError(f"{place}: {too_many_steps(self._max_steps)}", "TRANSACTION_TOO_LARGE")
         return ((f"{place}[{number}]", each) for number, each in enumerate(elements))
 
     def _operation(self, place: str, value: object, depth: int) -> Incremental[Operation]:
@@ -247,7 +264,7 @@ class _Parser:
         if verb == "txn":
             within = yield from self.transaction(place, fields, depth + 1)
             return Operation(verb, place, {"within": within}, within.request())
-        if isinstance(fields, str):
+        if isinstance(fields, str | bytes):
             fields = {FIELDS[verb][0]: fields}
         return Operation(verb, place, *self._step(verb, _Object(place, fields, FIELDS[verb])))
 

@@ -84,29 +84,22 @@ def transaction_step(compares: Sequence[Compare], then: Sequence[Step], otherwis
 
 def encode_transaction(compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step] = ()) -> bytes:
     """Encode the argument of TXN: `then` executes if all comparisons hold, and `otherwise` if not."""
-    return b"".join(encode_parts(compares, then, otherwise))
+    parts = [*map(Compare.encode, compares), *map(Step.encode, (*then, *otherwise))]
+    return encode_outline(len(compares), len(then), len(otherwise)) + b"".join(parts)
 
 
-def _encode_outline(*counts: int, flags: int = 0) -> bytes:
+def encode_outline(*counts: int, flags: int = 0) -> bytes:
+    """Encode the start of the argument of TXN: the numbers of comparisons, and of steps in each branch."""
     if max(counts) <= 0xFFFF:
         return _OUTLINE.pack(*counts, flags)
     low, high = [count & 0xFFFF for count in counts], [count >> 16 for count in counts]
     return _OUTLINE.pack(*low, flags | TXN_WIDE) + _OUTLINE.pack(*high, 0)
 
 
-def encode_parts(
-    compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step], flags: int = 0
-) -> Iterator[bytes]:
-    """Yield the argument of TXN, one comparison or step at a time."""
-    yield _encode_outline(len(compares), len(then), len(otherwise), flags=flags)
-    yield from map(Compare.encode, compares)
-    yield from map(Step.encode, (*then, *otherwise))
-
-
 def encode_reads(keys: Sequence[bytes]) -> bytes:
     """Encode the argument of a TXN that only reads these keys."""
     steps = [_READ.pack(_GET_BYTES + len(key), Opcode.GET, 0, 0, 0, 0, len(key)) + key for key in keys]
-    return _encode_outline(0, len(keys), 0) + b"".join(steps)
+    return encode_outline(0, len(keys), 0) + b"".join(steps)
 
 
 class StepResult(NamedTuple):

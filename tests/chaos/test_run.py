@@ -59,8 +59,7 @@ def check(verdict: dict[str, Any], mode: str) -> None:
     figures = verdict["figures"]
     assert figures["acknowledged_lost"] == 0
     assert figures["linearizable"] == "yes"
-    assert figures["changes_told"] > 0
-    assert figures["past_reads"] > 0
+    assert MODES[mode].has_shards or min(figures["changes_told"], figures["past_reads"]) > 0
     assert figures["jobs_popped"] > 0
     assert figures["seconds"] >= SECONDS - ROUNDED_S
     assert set(MODES[mode].required) <= figures["faults"].keys()
@@ -102,6 +101,13 @@ def test_network_partition_with_five_nodes(tmp_path: Path) -> None:
 def test_two_sites(tmp_path: Path) -> None:
     check(chaos("two-sites", tmp_path, "--seed", "1"), "two-sites")
     assert (tmp_path / "lost.rdb").read_bytes().count(b"site-loss/") >= 40
+
+
+def test_two_shards(tmp_path: Path) -> None:
+    check(chaos("two-shards", tmp_path, "--seed", "1"), "two-shards")
+    events = map(json.loads, (tmp_path / HISTORY).read_text().splitlines())
+    forwarded = {event["f"] for event in events if event["client"].startswith("all-") and event["ev"] == "ok"}
+    assert forwarded == {"get", "put", "cas", "del", "ttl", "txn"}
 
 
 def test_load_test_with_failures(tmp_path: Path) -> None:

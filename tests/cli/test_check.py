@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from fastkv._core.state.store.page_checksums import Owner
+from fastkv.storage.lmdb.checksums import StoreChecksums
 from tests.cli.processes import CLOSED_TO_ROOT
 from tests.faults.corruption import NODE, State, copied, make
 
@@ -50,6 +52,13 @@ def flip(file: Path, at: int) -> None:
     file.write_bytes(data)
 
 
+def damage_store(data: Path) -> int:
+    file = data / "store" / "data.mdb"
+    offset = 4096 * StoreChecksums.compute(file).pages.pages_of(Owner.DATA_TREE)[0]
+    flip(file, offset)
+    return offset
+
+
 def test_an_intact_directory(data: Path, made: tuple[Path, State]) -> None:
     before = content(data)
     said = answered("check", data, status=0)
@@ -71,7 +80,7 @@ def test_an_intact_directory(data: Path, made: tuple[Path, State]) -> None:
 
 def test_corruption_is_reported_with_file_offset_meaning_and_remedy(data: Path) -> None:
     flip(data / "wal" / f"{1:016x}.wal", 5000)
-    flip(data / "store" / "data.mdb", 4096 * 2)
+    offset = damage_store(data)
     before = content(data)
     said = answered("check", data, status=1)
     assert {damage["file"] for damage in said["damages"]} == {f"wal/{1:016x}.wal", "store/data.mdb"}
@@ -80,7 +89,7 @@ def test_corruption_is_reported_with_file_offset_meaning_and_remedy(data: Path) 
     ended = run("check", data)
     assert ended.returncode == 1
     assert f"wal/{1:016x}.wal at byte " in ended.stdout
-    assert "store/data.mdb at byte 8192" in ended.stdout
+    assert f"store/data.mdb at byte {offset}" in ended.stdout
     assert f"fastkv repair {data}" in ended.stdout
     assert content(data) == before
 
@@ -173,7 +182,7 @@ def test_a_repair_by_root_preserves_ownership(data: Path) -> None:
 
 def test_a_repair_needs_confirmation_and_corruption(data: Path) -> None:
     assert answered("repair", data, "--yes", status=0)["whole"]
-    flip(data / "store" / "data.mdb", 4096 * 2)
+    damage_store(data)
     before = content(data)
     assert answered("repair", data, status=2)["code"] == "NOT_CONFIRMED"
     assert "pass --yes" in run("repair", data).stderr

@@ -64,7 +64,7 @@ def test_all_shards_are_in_one_view(page, tmp_path):
         page.click("#editor [data-role=Delete]")
         page.until_text("#editor .note", "Deleted 30 keys.")
         assert first.health()["status"] == "ok"
-        assert second.request("GET", "/tree")[1]["entries"] == []
+        assert second.request("GET", "/tree?shard=b")[1]["entries"] == []
 
 
 @pytest.mark.long

@@ -180,6 +180,8 @@ def test_binary_requests(node: Node) -> None:
     assert known == {"LOG": Status.PERMISSION_DENIED, "BACKUP": Status.PERMISSION_DENIED}
     allowed = {ask for ask in Ask if status_of(node, Opcode.SHARD, bytes([ask])) != Status.PERMISSION_DENIED}
     # HTTP accepts only the routes for keys, as tests/shards/test_forwarding.py shows.
-    assert allowed == {Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION, Ask.HTTP, Ask.LACKING_SITES}
+    # Redis commands have their own permissions, as tests/shards/test_forwarded_batches.py shows.
+    forwarded = {Ask.HTTP, Ask.REDIS_BATCH, Ask.REDIS_COMMAND}
+    assert allowed == {Ask.DESCRIPTION, Ask.CURRENT_DESCRIPTION, Ask.LACKING_SITES, *forwarded}
     for action in ADMIN_ACTIONS:
         assert status_of(node, Opcode.ADMIN, b'{"do": "%b"}' % action.encode()) == Status.PERMISSION_DENIED

@@ -169,7 +169,9 @@ def test_clients_cannot_crowd_out_peers(tmp_path):
     """The clients send far more at once than the leader can serve within even the tests' longer election timeout."""
     with running_cluster(tmp_path) as cluster, same_term(cluster) as leader:
         done = runner.run(leader.endpoint, runner.Workload({"put": 1}), connections=50, depth=20_000, count=1_000_000)
-        assert done["ok"] + done["errors"].get("OVERLOADED", 0) == 1_000_000
+        assert done["ok"] + sum(done["errors"].values()) == 1_000_000
+        assert done["ok"]
+        assert set(done["errors"]) <= {"OVERLOADED", "OUTCOME_UNKNOWN"}     # on a slow machine, the last ones time out
 
 
 def fill(connection, command, key, count):

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import fastkv
+from bench.cluster.restart import wait_until_stored
 from fastkv._core.codes import Status
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.load import Writers
@@ -135,6 +136,28 @@ def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(cluster: Cluster,
     cluster.wait_until_equal()
     for node in cluster:
         assert {status for status, _ in features.read_records(node, features.EXTENDED_KEYS)} == {Status.OK}
+
+
+def test_a_summary_that_the_previous_release_has_outdated_is_not_trusted(tmp_path: Path, previous: Path) -> None:
+    with Cluster(tmp_path, 1, settings={"storage": {"verify_bytes": 0, "checkpoint_age_s": 1}}) as cluster:
+        (node,) = cluster
+        expiring: set[int] = set()
+        for run, checkout in enumerate([None, previous, None, None]):
+            if checkout:
+                checkouts.start(node, checkout)
+            else:
+                node.start(environment={"KV_PROTOCOL_VERSION": str(PREVIOUS_VERSION)})
+            features.wait_for_version(node, PREVIOUS_VERSION)
+            with redis_client(node) as redis:
+                assert redis.info("keyspace").get("db0", {}).get("expires", 0) == len(expiring)
+                expiring = set(range(0, 1000, run + 2))
+                for key in range(1000):
+                    redis.set(str(key), "value", ex=3600 if key in expiring else None)
+                wait_until_stored(node)
+                redis.set("replayed", run)
+            assert node.stop() == 0
+            checkouts.run_python(previous, "-m", "fastkv", "check", str(node.data_path))
+        assert node.log_text().count("no current summary") == 1
 
 
 def test_snapshots_and_large_values_pass_between_the_releases(cluster: Cluster, previous: Path) -> None:

@@ -14,7 +14,8 @@ from tests.framework.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 
-VALUE = b"v" * (4 << 20)
+VALUE = b'v"' * (2 << 20)
+"""It is longer in JSON."""
 KEYS = [f"large/{number:02}" for number in range(17)]
 """Their values exceed the history."""
 
@@ -56,8 +57,10 @@ def test_a_revision_larger_than_every_buffer_is_delivered(tmp_path: Path) -> Non
         with kv.watch(prefix="large/", prev=True) as watch, http_watch(node, "prefix=large/&prev=true") as stream:
             kv.revoke(lease)
             assert [change.prev.value == VALUE for change in watch.next_page(timeout=60)] == [True] * len(KEYS)
-            kv.put("large/next", "small")       # the HTTP client has not read the large revision yet
-            assert [len(json.loads(stream.readline())["prev"]["value"]) for _ in KEYS] == [len(VALUE)] * len(KEYS)
+            lines = [stream.readline()]
+            kv.put("large/next", "small")       # the large revision is encoded by now, but most of it is unread
+            lines += [stream.readline() for _ in KEYS[1:]]
+            assert [json.loads(line)["prev"]["value"] == VALUE.decode() for line in lines] == [True] * len(KEYS)
             assert next(line for line in map(json.loads, stream) if [*line] != ["revision"])["key"] == "large/next"
         with kv.watch(prefix="large/", after=before) as resumed:
             assert [change.key.decode() for change in resumed.next_page(timeout=60)][: len(KEYS)] == KEYS

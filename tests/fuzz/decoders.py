@@ -31,8 +31,10 @@ from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch, encode_tag
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
+from fastkv._core.state.preload import preload
+from fastkv._core.state.store.summary_blocks import BlockEntries
 from fastkv._core.state.system_records import load_system_state
-from fastkv.api.etcd.json_codec import WINDOW_CHARS, encode_message, read_messages
+from fastkv.api.etcd.json_codec import encode_message, read_messages
 from fastkv.api.etcd.schema import pb
 from fastkv.api.http import params
 from fastkv.api.http.body_parser import parse_json
@@ -40,7 +42,9 @@ from fastkv.api.http.connection.logged_target import logged_target
 from fastkv.api.http.connection.parser import BodyBudget, RequestParser
 from fastkv.api.http.keys.scan import Range, decode_cursor
 from fastkv.api.http.keys.txn_json import parse as parse_transaction
+from fastkv.api.http.large_json import parse_in_steps
 from fastkv.api.http.responses import HttpError
+from fastkv.api.json_reader import WINDOW_BYTES
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
@@ -70,6 +74,7 @@ from fastkv.storage.wal import format as wal
 from fastkv.wire import backup, client, counter, http, message_gaps, peer, peer_requests, shards, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
 from fastkv.wire.peer_requests import SubscriberCount
+from fastkv.wire.requests import complete
 from tests.fuzz import connections, redis_decoders
 from tests.fuzz.target import Decoder, one_of
 from tests.offline.etcd_files import UNUSUAL
@@ -91,7 +96,7 @@ def etcd_transaction() -> bytes:
 
 
 def read_etcd_json(data: bytes) -> None:
-    for body in (data, data.replace(b":", b":" + b" " * WINDOW_CHARS)):       # the second is read in parts
+    for body in (data, data.replace(b":", b":" + b" " * WINDOW_BYTES)):       # the second is read in parts
         list(read_messages(body, pb.TxnRequest, 1 << 20))
 
 
@@ -389,6 +394,7 @@ CLIENT_REQUESTS = {
 SHARD = Shard("a", 0b1011, 2, (Endpoints("node-1", "a:1", "a:2", "a:3"),))
 PEER_MESSAGES = {
     "relayed messages": Decoder(lambda data: list(shards.decode_messages(data)), [shards.encode_message(b"c", b"m")]),
+    "part of a Redis command": Decoder(shards.decode_part, [shards.encode_part(shards.Part.COMMAND, [b"dbsize"])]),
     "entries of a source": Decoder(shards.Entries.decode, [shards.Entries(9, 8, 7, 6, 1, b"entry").encode()]),
     "shard description": Decoder(shards.Description.decode, [
         shards.Description("", SHARD, ShardRecord("d", "a", SHARD, (), Split(1, 9)), 1, "", [], "", [], "").encode()
@@ -468,6 +474,8 @@ FILE_RECORDS = {
         (StorageError, NewerVersion),
     ),
     "stored sessions": Decoder(stored_sessions, [sessions_to_store()]),
+    "summary block": Decoder(lambda data: list(BlockEntries(data)), [b"\0\3key\x82\1\2\2pt\3"]),
+    "replay chunk": Decoder(lambda data: preload(Table({}.get), data), [b"\1\0\0\0a\1\0\x21\0b" + bytes(33)]),
     "backup file": Decoder(lambda data: read_backup(as_file(with_checksum(data))), [BACKUP], (BadBackup,)),
 }
 USER_INPUT = {
@@ -489,6 +497,11 @@ JSON_REQUESTS = {
     "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
     "http json": Decoder(
         lambda data: parse_transaction(parse_json(data), VALUE_LIMIT).encode(),
+        [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
+        (HttpError,),
+    ),
+    "large http json": Decoder(
+        lambda data: parse_transaction(complete(parse_in_steps(data, len(data))), VALUE_LIMIT).encode(),
         [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
         (HttpError,),
     ),

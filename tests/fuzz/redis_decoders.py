@@ -14,6 +14,7 @@ from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.collections.collection import MemoryPages
 from fastkv._core.redis.collections.tree_node import CorruptCollection
 from fastkv._core.redis.declarations.command_table import COMMANDS
+from fastkv._core.redis.encoding.forwarded import ReplyCollector, deliver_replies
 from fastkv._core.redis.encoding.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter
@@ -32,6 +33,7 @@ from fastkv.rdb.values import INVALID_DATA
 from fastkv.service.access.principal import Caller
 from fastkv.storage.history_segment import decode_segment, encode_header
 from fastkv.wire import commands, watches
+from fastkv.wire.forwarded_commands import BatchResponse, ForwardedBatch, Mode, Position, Rest
 from fastkv.wire.resp import InvalidResp, RespReader, encode_command
 from tests.core.redis.differential import parse
 from tests.core.redis.local import LaggingEngine, reraise, single_entry, words
@@ -224,6 +226,19 @@ def execute(data: bytes) -> list[bytes]:
     return entries
 
 
+def execute_forwarded(data: bytes) -> None:
+    """Execute a batch of another shard's node. Once it is adopted, it must be as valid as a peer's."""
+    batch, collector = CommandBatch(), ReplyCollector(Outbox(), Caller(), 1 << 20, True)
+    try:
+        message = ForwardedBatch.decode(data)
+        collector.adopt(batch, message.requests, 1, message.mode is Mode.MAY_BLOCK, message.answered)
+    except ValueError:
+        return
+    frame = commands.encode_execute(commands.Execute(1, 1, 1, 0, message.answered, 0, False, batch.data))[16:]
+    commands.decode_execute(1, 0, frame)
+    execute(frame)
+
+
 def apply_effects(data: bytes) -> None:
     """Apply an entry, and pass on its footprints and replies."""
     engine = new_engine(*STATE)
@@ -300,6 +315,13 @@ DECODERS = {
         (InvalidResp,),
     ),
     "execute": Decoder(execute, execute_frames, ()),
+    "forwarded batch": Decoder(
+        execute_forwarded, lambda: [ForwardedBatch(Mode.WRITES, requests().data, scripts=[b"return 1"]).encode()], ()
+    ),
+    "forwarded replies": Decoder(
+        lambda data: deliver_replies(requests(), BatchResponse.decode(data).body),
+        [BatchResponse(Position(0, 0), Rest.PENDING, struct.pack("<IHBI", 1, 0, 0x40, 4) + b":1\r\n").encode()],
+    ),
     "effects": Decoder(apply_effects, lambda: execute(execute_frames()[0])[:1], (CorruptEntry, ValueError)),
     "collection pages": Decoder(read_collection, collections, (CorruptCollection, ValueError)),
     "history file": Decoder(read_history, histories),

@@ -19,12 +19,12 @@ FIRST_VIEW_ID = 1000
 NEVER = 10**9
 
 
-def put(key: bytes, value: bytes = b"") -> tuple[int, bytes]:
-    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value)
+def put(key: bytes, value: bytes = b"", *, db: int = 0) -> tuple[int, bytes]:
+    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value, db=db)
 
 
-def delete(key: bytes) -> tuple[int, bytes]:
-    return Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, key)
+def delete(key: bytes, *, db: int = 0) -> tuple[int, bytes]:
+    return Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, key, db=db)
 
 
 def segment(first_index: int, *entries: tuple[int, bytes], term: int = 1) -> Segment:

@@ -70,7 +70,7 @@ def test_only_the_default_age_depends_on_the_cost(tmp_path: Path, age_s: int, ke
             corruption.closed(parts)
 
 
-@pytest.mark.parametrize(("pages", "is_due"), [(1000, True), (40_000, False)])
+@pytest.mark.parametrize(("pages", "is_due"), [(1000, True), (100_000, False)])
 def test_a_large_collection_counts_as_many_keys(pages: int, is_due: bool) -> None:
     system_records = {key_counts.KEY: struct.pack("<BQ", PRIVATE_DB, pages)}
     disk = StoredState(meta=StoreMeta(key_count=pages), sessions=system_records)

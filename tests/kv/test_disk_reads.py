@@ -57,7 +57,7 @@ def test_the_keys_of_a_batch_are_fetched_together() -> None:
     apply(machine, put(b"z"))
     machine.checkpoint()            # what the checkpoint before has written is in no memtable now
     _, fetches = apply(machine, put(b"z"), put(b"a"), put(b"b"), transaction([], [get(b"c")], []), put(b"d"))
-    assert fetches == 2, "one for the keys of commands, one for that of the transaction"
+    assert fetches == 1
 
 
 def test_the_keys_of_a_transaction_are_fetched_together() -> None:

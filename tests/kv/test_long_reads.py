@@ -5,9 +5,12 @@ from contextlib import closing
 
 import pytest
 
-from fastkv._core.codes import Kind, Status
+from fastkv._core.codes import RECORD_HEADER_BYTES, Kind, Status
+from fastkv._core.internal_key import internal_key
+from fastkv._core.state.store.store_lookup import Span
 from fastkv._core.state.transaction import read_txn
 from fastkv._core.state.views.frozen import FrozenKeyspace
+from fastkv._core.state.views.range_view import keys_in, read_now
 from fastkv.kv import long_reads
 from fastkv.wire.transactions import encode_reads
 from tests.kv.lmdb_machine import Machine, delete_range
@@ -52,6 +55,39 @@ def test_later_changes_are_invisible(opened, kind, seed):
         slices += 1
     assert outcome == [expected]
     assert slices > 1
+
+
+@pytest.mark.parametrize("seed", seeds(6, quick=2))
+@pytest.mark.parametrize("db", [0, 1])
+def test_chunks_have_the_keys_of_their_state(opened, db, seed):
+    """Some keys are too long for the compiled reader of the store, and later checkpoints leave it behind."""
+    rng, state = random.Random(seed), Machine(opened)
+    names = [key + b"." * rng.choice([474, 475, 476, 600]) if rng.random() < 0.01 else key for key in KEYS[:1000]]
+    start, end, model = internal_key(db, b"k"), internal_key(db, b"l"), set()
+
+    def change():
+        added, deleted = rng.sample(names, 400), rng.sample(names, 300)
+        state.apply(*(put(key, db=db) for key in added), *(delete(key, db=db) for key in deleted))
+        model.update(added)
+        model.difference_update(deleted)
+
+    def keys_of(keyspace):
+        keys, position = [], start
+        while position < end:
+            span = Span(position, end, False, rng.choice([1, 20, 300]), 1 << 20, RECORD_HEADER_BYTES)
+            chunk, _, position = read_now(keyspace, span, rng.choice([1, 50]))
+            keys += keys_in(chunk)
+        return keys
+
+    for _ in range(3):
+        change()
+        expected = [internal_key(db, key) for key in sorted(model)]
+        assert keys_of(state.table) == expected
+        with closing(FrozenKeyspace(state.table)) as frozen:
+            change()
+            assert keys_of(frozen) == expected
+            state.checkpoint()
+            assert keys_of(frozen) == expected
 
 
 def test_missing_keys_need_no_cursor_until_a_checkpoint_starts(opened, monkeypatch):

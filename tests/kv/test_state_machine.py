@@ -97,7 +97,7 @@ def test_a_run_that_is_applied_in_pieces_counts_once() -> None:
 
 @pytest.mark.parametrize(
     ("keys", "due_at_bytes", "new_due_at_bytes"),
-    [(100, 100_000, 100_000), (1_999_000, 100_000, 100_000), (2_000_000, 400_000, 200_000), (10**8, 600_000, 300_000)],
+    [(100, 100_000, 100_000), (1_249_000, 100_000, 100_000), (5_000_000, 400_000, 200_000), (10**8, 600_000, 300_000)],
 )
 @pytest.mark.parametrize("changed", ["stored", "new", "one"])
 def test_a_large_store_waits_for_more_changes(keys, due_at_bytes, new_due_at_bytes, changed):

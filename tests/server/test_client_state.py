@@ -176,21 +176,22 @@ KINDS: dict[str, tuple[int, Callable[[Probed], object]]] = {
 """How many connections hold a few megabytes, and what each of them does."""
 
 FIELDS = {
-    Session: "clients command connection id info queue service state subscriber watched",
-    RunningCommand: "deadline held",
-    ClientInfo: "library library_version local_port name on_cluster_port on_sentinel_port peer proxy_stage "
-    "started_at sync_options",
+    Session: "clients command connection id identity info queue service state subscriber watched",
+    RunningCommand: "deadline earlier_receivers held receivers",
+    ClientInfo: "is_for_one_shard library library_version local_port name on_cluster_port on_sentinel_port peer "
+    "proxy_stage started_at sync_options",
     Subscriber: "_held _id _info _registry _unconfirmed connection names",
-    WatchedKeys: "revisions",
+    WatchedKeys: "revisions slots",
     Tracker: "client id mode pending permissions prefixes redirect",
     ClientRegistry: "_first_id backups channels counts denials scripts invalidations listing monitor pause "
-    "changing_users masters may_spublish run_id script_messages service sessions started_at stats stats_at_reset",
+    "changing_users masters may_spublish run_id script_messages service sessions started_at stats stats_at_reset "
+    "cursors remote_notifications",
     RedisServer: "clients _config _encryption _guests _listeners _next_changes _node _service _slot_follower "
-    "_tasks block connections failover limit _on_disconnect pops receive_budget requests stats "
-    "_ingress _outbox _path _peers script_calls",
+    "_tasks block connections failover limit pops receive_budget requests stats "
+    "_ingress _outbox _path _peers script_calls track_forwarded",
     BinaryServer: "_backups _config _directory _disk _disks _encryption _hello_timers _http_requests _identities "
     "_limit _node _on_peer _range_deletions _redis _restored _server _service _watches connections "
-    "peer_frame receive_budget trial_requests _ingress _outbox _peers _versions",
+    "peer_frame receive_budget trial_requests _ingress _outbox _peers _versions _redis_parts _unnamed_shard",
     HttpProtocol: "_output _parser _queue _receiver _reservation _reserved _transport caller network probes_only "
     "server since",
     WatchStream: "_context _detached _history _loop _progress_revision _progress_timer _registry _requests _service "

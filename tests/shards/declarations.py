@@ -22,7 +22,8 @@ NOT_REQUESTS = {Opcode.ERROR, Opcode.GOODBYE, Opcode.ADVANCE_REVISION}
 TITLES = {
     Scope.KEY: "Routed by key",
     Scope.ALL: "All shards",
-    Scope.ONE: "One shard",
+    Scope.NAMED: "Named shard",
+    Scope.ONE: "Own node or shard",
     Scope.REFUSED: "Refused",
     Scope.NO_CLUSTER: "No cluster",
 }

@@ -11,7 +11,7 @@ from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from tests.cli.in_process import run
-from tests.framework.clients import ADMIN, TIMEOUT_S, binary_client, cli_environment, tls_context
+from tests.framework.clients import ADMIN, TIMEOUT_S, binary_client, cli_environment, redis_client, tls_context
 from tests.framework.cluster import eventually
 from tests.framework.security import secure_cluster
 
@@ -21,6 +21,11 @@ LOW, MIDDLE, HIGH = "{b}", "{c}", "{a}"
 
 def cluster_port(node) -> int:
     return int(node.environment["KV_REDIS_CLUSTER_PORT"])
+
+
+def cluster_port_client(node, **options) -> redis.Redis:
+    """Return a client without a cluster mode, which sees only the node's own shard."""
+    return redis_client(node, port=cluster_port(node), **options)
 
 
 def states(node) -> dict[str, str]:
@@ -76,6 +81,10 @@ class Deployment(ExitStack):
         return clusters
 
     @property
+    def nodes(self):
+        return [node for cluster in self.clusters for node in cluster]
+
+    @property
     def seed(self):
         """The first node that is running."""
         return next(node for cluster in self.clusters for node in cluster if node.running)
@@ -112,7 +121,7 @@ class Deployment(ExitStack):
 
     def save(self, cluster):
         file = self.directory / f"{next(self._numbers)}.fkvbackup"
-        self.run("snapshot", "save", file, "--endpoints", cluster.endpoints)
+        self.run("snapshot", "save", file, "--shard", cluster.name, "--endpoints", cluster.endpoints)
         return file
 
     def restore(self, file, cluster, *flags):

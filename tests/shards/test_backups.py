@@ -60,13 +60,13 @@ def restore_all(deployment, directory, *names):
 def test_a_backup_of_one_shard_says_so(deployment, tmp_path):
     a, b = deployment.start(a=1, b=1)
     warning = "only the slots 0-8191 of shard a; to back up all shards, use `fastkv shard backup`"
-    command = [sys.executable, "-m", "fastkv", "snapshot", "save", "-", "--endpoints", a.endpoints]
+    command = [sys.executable, "-m", "fastkv", "snapshot", "save", "-", "--shard", "a", "--endpoints", a.endpoints]
     assert warning in subprocess.run(command, capture_output=True, check=True).stderr.decode()
-    deployment.run("snapshot", "save", tmp_path / "stale", "--stale")
+    deployment.run("snapshot", "save", tmp_path / "stale", "--stale", "--shard", "a")
     assert last_backups(a) == [0]       # one is unverified, and the other may be old
 
-    assert warning in deployment.attempt("snapshot", "save", tmp_path / "text").stderr
-    for arguments in ("save", tmp_path / "json"), ("status", tmp_path / "json"):
+    assert warning in deployment.attempt("snapshot", "save", tmp_path / "text", "--shard", "a").stderr
+    for arguments in ("save", tmp_path / "json", "--shard", "a"), ("status", tmp_path / "json"):
         described = json.loads(deployment.run("snapshot", *arguments, "--json"))
         assert (described["shard"], described["slots"], described["partial"]) == ("a", "0-8191", True)
     assert last_backups(a) > [0] == last_backups(b)
@@ -197,7 +197,7 @@ def test_a_backup_during_a_split_has_all_slots_or_fails(deployment, backups):
     (a,) = deployment.start(a=1)
     d = deployment.begin(a, deployment.add("d"))
     d.start()
-    refusal = deployment.refusal("snapshot", "save", backups / "standby", "--endpoints", d.endpoints)
+    refusal = deployment.refusal("snapshot", "save", backups / "standby", "--shard", "d", "--endpoints", d.endpoints)
     assert "is the standby of a split" in refusal
     assert "leader" not in refusal
     status, result = back_up(deployment, backups / "during", "--endpoints", d.endpoints)
@@ -242,7 +242,8 @@ def test_a_new_shard_prunes_only_its_own_archive(tmp_path, backups, command):
         d = deployment.split(a, deployment.add("d"))
         run, _ = fill_log(d, HIGH, "v")
 
-        pruning = ("--directory", backups, "--keep", 1 if command[0] == "snapshot" else 2, "--archive", archive)
+        kept = ("--keep", 1, "--shard", "d") if command[0] == "snapshot" else ("--keep", 2)
+        pruning = ("--directory", backups, *kept, "--archive", archive)
         removed = json.loads(deployment.run(*command, *pruning, "--endpoints", d.endpoints, "--json"))["removed"]
         assert {Path(path).parent for path in removed} == {run}
         restored = deployment.restore(old, deployment.add("a2"), "--archive", archive, "--to-revision", revision)
@@ -405,12 +406,22 @@ def test_the_chart_s_job_backs_up_with_the_previous_image(deployment, backups):
 
 
 @pytest.mark.long
-def test_the_timer_of_the_previous_release_keeps_the_last_backup_from_before_a_split(deployment, backups):
+def test_the_backups_of_one_shard_keep_the_last_backup_from_before_a_split(deployment, backups):
     (a,) = deployment.start(a=1)
     deployment.run("snapshot", "save", "--directory", backups, "--keep", 1)
     (whole,) = backups.iterdir()
     deployment.split(a, deployment.add("d"))
     for _ in range(2):
         deployment.run("incr", LOW)
-        deployment.run("snapshot", "save", "--directory", backups, "--keep", 1)
+        deployment.run("snapshot", "save", "--directory", backups, "--keep", 1, "--shard", "a")
     assert (whole.exists(), len(list(backups.iterdir()))) == (True, 2)
+
+
+@pytest.mark.long
+def test_a_restored_shard_is_not_saved_as_if_it_had_all_keys(deployment, backups):
+    a, _ = deployment.start(a=1, b=1)
+    restored = deployment.restore(deployment.save(a), deployment.add("a2"))
+    restored.start()
+    save = "snapshot", "save", backups / "again", "--endpoints", restored.endpoints
+    assert ("pass --shard" in deployment.refusal(*save), list(backups.iterdir())) == (True, [])
+    deployment.run(*save, "--shard", "a2")

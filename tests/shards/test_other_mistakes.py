@@ -253,7 +253,7 @@ class Operator:
         cluster = self.random.choice(self.clusters)
         self.write(cluster)
         file = self.site.directory / f"{next(self.numbers)}.backup"
-        _, saved = self.run("snapshot", "save", file, "--endpoints", home(cluster).endpoint)
+        _, saved = self.run("snapshot", "save", file, "--shard", cluster.name, "--endpoints", home(cluster).endpoint)
         self.backups.append(Backup(file, cluster.name, keys_of(cluster), saved["state_hash"]))
 
     def restore(self):

@@ -11,7 +11,7 @@ from tests.framework.clients import ADMIN, TIMEOUT_S, messages, redis_client, su
 from tests.framework.cluster import eventually, paused
 from tests.redis.clients.guide import CLUSTER, ROWS, RUNS_CLIENT
 from tests.redis.clients.writers import Writer
-from tests.shards.deployment import LOW, Deployment, cluster_port, states
+from tests.shards.deployment import LOW, Deployment, cluster_port, cluster_port_client, states
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -85,7 +85,7 @@ def test_a_shard_that_refuses_the_login_is_not_flagged(tmp_path):
 def test_all_nodes_of_a_shard_disconnect_their_subscribers_after_missing_a_message(deployment) -> None:
     a, b = deployment.start(a=1, b=3)
     with ExitStack() as stack:
-        publisher = stack.enter_context(redis_client(*a))
+        publisher = stack.enter_context(cluster_port_client(*a))
         subscribers = [stack.enter_context(subscribed(redis_client(node), "news")) for node in b]
         publisher.publish("news", "first")
         assert [messages(each, 1) for each in subscribers] == [[b"first"]] * 3

@@ -49,7 +49,7 @@ def outcomes(body):
 
 def pages(nodes, query, cursor=None):
     """Yield the pages of a scan of all shards, each from another node."""
-    path = f"/kv?cursor={cursor}&{query}" if cursor else f"/kv?all_shards=true&{query}"
+    path = f"/kv?cursor={cursor}&{query}" if cursor else f"/kv?{query}"
     for turn in range(1000):
         status, page = nodes[turn % len(nodes)].request("GET", path)
         assert status == 200, page
@@ -155,9 +155,9 @@ def test_other_shards_execute_a_request_as_its_caller(shards):
     for name, login in logins.items():
         add_user(nodes, name, password=login.password or "", read=["k:*"], write=["k:*"])
         fill(shards)
-        listed = request_as(shards.seed, login, "GET", "/kv?prefix=k:&all_shards=true")[1]
+        listed = request_as(shards.seed, login, "GET", "/kv?prefix=k:")[1]
         assert keys_of([listed]) == KEYS
-        for method, query in ("DELETE", "prefix=k"), ("GET", "prefix=k&all_shards=true"):
+        for method, query in ("DELETE", "prefix=k"), ("GET", "prefix=k"):
             assert request_as(shards.seed, login, method, f"/kv?{query}")[0] == 403
         assert request_as(shards.seed, login, "DELETE", "/kv?prefix=k:")[1]["deleted"] == len(KEYS)
         assert name in [client["user"] for client in last.request("GET", "/cluster/clients?limit=1000")[1]["clients"]]
@@ -201,19 +201,19 @@ def test_a_page_of_all_shards_has_the_usual_limit_in_bytes(shards):
 
 def test_all_shards_are_streamed_and_a_tag_needs_no_redirect(shards):
     fill(shards, [*KEYS, f"{HIGH}1", f"{HIGH}2"])
-    lines = shards.seed.request("GET", "/kv?prefix=k:&all_shards=true&limit=299", None, NDJSON)[1].splitlines()
+    lines = shards.seed.request("GET", "/kv?prefix=k:&limit=299", None, NDJSON)[1].splitlines()
     assert [json.loads(line)["key"] for line in lines] == KEYS[:299]
-    assert keys_of(pages([shards.seed], "prefix=%7Ba%7D&limit=1")) == [f"{HIGH}1", f"{HIGH}2"]
-    assert shards.seed.request("GET", "/kv?all_shards=true&revision=1")[0] == 400
+    assert keys_of(pages([shards.seed], "prefix=%7Ba%7D&limit=1&all_shards=true")) == [f"{HIGH}1", f"{HIGH}2"]
 
 
-def test_a_scan_of_one_shard_is_marked_as_partial(shards):
+def test_only_a_scan_within_a_tag_has_a_revision(shards):
     fill(shards, [f"k:{tag}" for tag in (LOW, MIDDLE, HIGH)])
-    listed, tree = (shards.seed.request("GET", path)[1] for path in ("/kv?prefix=k:", "/tree"))
-    assert keys_of([listed]) == [f"k:{LOW}"]
-    assert (listed["shard"], listed["partial"], tree["shard"], tree["partial"]) == ("a", True, "a", True)
-    assert "partial" not in shards.seed.request("GET", "/kv?prefix=k:%7Bb%7D")[1]
-    assert "all_shards=true" in shards.seed.request("GET", "/kv", None, NDJSON)[1]["error"]
+    revision = shards.seed.request("GET", "/kv?prefix=k:%7Ba%7D")[1]["revision"]
+    assert keys_of(pages([shards.seed], f"prefix=k:%7Ba%7D&revision={revision}")) == [f"k:{HIGH}"]
+    status, body = shards.seed.request("GET", f"/kv?prefix=k:&revision={revision}")
+    assert (status, body["code"], "{tag}" in body["error"]) == (501, "SHARDED", True)
+    assert shards.seed.request("GET", "/kv?all_shards=true&revision=1")[0] == 400
+    assert shards.seed.request("GET", "/kv?all_shards=false")[1]["code"] == "SHARDED"
 
 
 @pytest.mark.long
@@ -235,6 +235,22 @@ def test_a_login_that_only_one_shard_knows_covers_all(tmp_path):
 
 
 # -- splits and outages ------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.long
+def test_the_only_shard_needs_no_name_and_has_a_view_until_it_splits(deployment, tmp_path):
+    (source,) = deployment.start(a=1)
+    (node,) = source
+    fill(deployment)
+    with_view, without = (next(pages([node], f"limit=50&all_shards={value}")) for value in ("false", "true"))
+    assert with_view["revision"] > without["revision"] == 0
+    assert node.request("GET", "/tree")[0] == node.request("POST", "/cluster/quotas", {"bytes": 0})[0] == 200
+    deployment.run("snapshot", "save", tmp_path / "whole")
+
+    deployment.split(source, deployment.add("d"))
+    assert node.request("GET", f"/kv?cursor={with_view['cursor']}")[1]["code"] == "CURSOR_EXPIRED"
+    assert keys_of([without, *pages([node], "", without["cursor"])]) == keys_of(pages([node], "")) == KEYS
+    assert node.request("GET", "/tree")[0] == 400
 
 
 @pytest.mark.long
@@ -283,7 +299,7 @@ def test_slots_that_wait_for_a_standby_are_not_reported_as_done(tmp_path):
         release(source, standby)
         status, body = source.leader().request("DELETE", "/kv?prefix=k:")
         assert (status, outcomes(body)) == (504, {"a": "done", "d": "not_done"})
-        assert "cannot read shard d" in source.leader().request("GET", "/kv?all_shards=true")[1]["error"]
+        assert "cannot read shard d" in source.leader().request("GET", "/kv")[1]["error"]
         standby.password_file.touch()
         deployment.wait_until_serving(source, standby)
         assert len(stored(deployment)) == len(KEYS) - body["deleted"] > 0
@@ -300,7 +316,7 @@ def test_a_dead_shard_is_named_and_a_retry_completes_the_deletion(tmp_path):
         status, body = node.request(*once)
         assert (status, body["code"], body["deleted"]) == (504, "PARTLY_DONE", 1)
         assert outcomes(body) == {"a": "done", "b": "not_done"}
-        status, body = node.request("GET", "/kv?all_shards=true")
+        status, body = node.request("GET", "/kv")
         assert (status, body["error"].split(":")[0]) == (503, "cannot read shard b")
         with raw_client(node) as raw:
             answer = raw.ask(Opcode.DELETE_RANGE, DELETE_ALL)

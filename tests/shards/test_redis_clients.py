@@ -81,13 +81,13 @@ def test_the_tools_of_redis(shards):
 @pytest.mark.sample
 def test_each_node_names_the_owner_of_a_foreign_key(shards, command):
     for node in shards.clusters[0]:
-        with redis_client(node) as client, pytest.raises(redis.exceptions.MovedError) as moved:
+        with redis_client(node, port=cluster_port(node)) as client, pytest.raises(redis.exceptions.MovedError) as moved:
             client.execute_command(*command.split())
         assert (moved.value.slot_id, moved.value.port) == (15495, cluster_port(*shards.clusters[2]))
 
 
 def test_a_refused_request_does_nothing(shards):
-    with redis_client(shards.seed) as client:
+    with redis_client(shards.seed, port=cluster_port(shards.seed)) as client:
         for refused in (
             lambda: client.mset({LOW: 1, HIGH: 1}),
             lambda: client.mset({LOW: 1, "{f}": 1}),        # both are on this shard
@@ -107,7 +107,7 @@ def test_a_refused_request_does_nothing(shards):
 
 
 def test_a_redirected_watch_does_not_fail_the_next_transaction(shards):
-    with redis_client(shards.seed, single_connection_client=True) as client:
+    with redis_client(shards.seed, port=cluster_port(shards.seed), single_connection_client=True) as client:
         with pytest.raises(redis.exceptions.MovedError):
             client.execute_command("WATCH", HIGH)
         assert [client.execute_command(*each.split()) for each in ("MULTI", f"LPOP {LOW}", "EXEC")][-1] == [None]

@@ -20,6 +20,7 @@ import pytest
 from fastkv.api.http import routes
 from fastkv.chaos.local.ports import HOST, free_ports
 from fastkv.codec import FrameFlag, Opcode, Status
+from fastkv.errors import Sharded
 from fastkv.wire.backup import BackupRequest, encode_backup_request
 from fastkv.wire.client import (
     CLIENT_ROLE,
@@ -31,7 +32,7 @@ from fastkv.wire.client import (
     encode_log_request,
     encode_scan_request,
 )
-from fastkv.wire.resp import encode_command
+from fastkv.wire.resp import encode_command, parse_reply
 from fastkv.wire.shard_scope import Scope
 from fastkv.wire.shards import Ask, Description
 from fastkv.wire.transactions import encode_lease_argument, encode_transaction, write_step
@@ -160,8 +161,6 @@ COMMANDS_BY_KEY: dict[str, Any] = {       # the arguments, a part of the output,
 COMMANDS_ON_ONE: dict[str, Any] = {       # the arguments, and the exit status
     "cluster status": ("", 0),
     "config get": ("", 0),
-    "config set": ("logging.slow_log_us 1s", 0),
-    "defrag": ("", 0),
     "inspect clients": ("", 0),
     "inspect data": ("", 0),
     "inspect hotkeys": ("--seconds 1", 0),
@@ -178,10 +177,13 @@ COMMANDS_ON_ONE: dict[str, Any] = {       # the arguments, and the exit status
     "member replace": ("node-9", 1),
     "member update": (f"node-9 {UNUSED}", 1),
     "quota list": ("", 0),
-    "quota set": ("0", 0),
-    "snapshot save": ("--directory .", 0),
 }
-FOR_EACH_SHARD = {"cluster status", "defrag", "inspect data", "inspect raft", "inspect status", "inspect test"}
+FOR_EACH_SHARD = {"cluster status", "inspect data", "inspect raft", "inspect status", "inspect test"}
+COMMANDS_ON_NAMED: dict[str, Any] = {
+    "config set": "logging.slow_log_us 1s",
+    "quota set": "0",
+    "snapshot save": "--directory .",
+}
 COMMANDS_REFUSED = {
     "bench": "",
     "elect": "scheduler me -- true",
@@ -240,14 +242,31 @@ def test_a_command_does_not_choose_between_two_shards(two, name):
 def test_a_command_for_nodes_keeps_two_shards_apart(two, name):
     line = f"{name} --endpoints {two.a.endpoint},{two.b.endpoint}"
     assert [text for text in two.done(line).splitlines() if text.startswith("shard ")] == ["shard a:", "shard b:"]
-    output = two.done(f"{line} --json")
-    if name == "defrag":
-        rows = list(map(json.loads, output.splitlines()))
-    else:
-        report = json.loads(output)
-        assert (report.pop("shards"), report.get("shard")) == (["a", "b"], None)
-        (rows,) = (value for value in report.values() if isinstance(value, list))
+    report = json.loads(two.done(f"{line} --json"))
+    assert (report.pop("shards"), report.get("shard")) == (["a", "b"], None)
+    (rows,) = (value for value in report.values() if isinstance(value, list))
     assert {row["shard"] for row in rows} == {"a", "b"}
+
+
+@e2e
+@pytest.mark.parametrize("name", list(COMMANDS_ON_NAMED))
+def test_a_command_needs_the_name_of_its_shard(two, name, tmp_path):
+    line = f"{name} {COMMANDS_ON_NAMED[name]}"
+    for endpoints in two.a.endpoint, f"{two.a.endpoint},{two.b.endpoint}":
+        refused = two.cli(line, "--endpoints", endpoints)
+        assert (refused.exit_code, refused.stdout, list(tmp_path.iterdir())) == (2, "", [])
+        assert "several shards (a, b), but this command covers one: pass --shard" in refused.stderr
+    with two.reaching_only(two.b):
+        assert json.loads(two.done(f"{line} --shard b --json"))["shard"] == "b"
+
+
+@e2e
+@case_of(COMMANDS_ON_ALL, "defrag")
+@case_of(COMMANDS_ON_NAMED, "defrag")
+def test_defrag_covers_all_shards_unless_one_is_named(two):
+    assert [json.loads(line)["shard"] for line in two.done("defrag --json").splitlines()] == ["a", "b"]
+    with two.reaching_only(two.b):
+        assert json.loads(two.done("defrag --shard b --json"))["shard"] == "b"
 
 
 @e2e
@@ -433,18 +452,20 @@ ROUTES_ON_ONE: dict[str, Any] = {       # the target, the body, and the status
     **{f"GET /cluster/{name}": (f"/cluster/{name}", None, 200) for name in (*REPORTS, "settings", "log")},
     **{f"GET /{name}": (f"/{name}", None, 200) for name in ("", "health", "livez", "readyz", "metrics", "console")},
     **{f"GET /console/{name}": (f"/console/{name}", None, 200) for name in ("session", "command")},
-    "POST /console/command": ("/console/command", encode_command([b"DBSIZE"]), 200),
-    "GET /tree": ("/tree", None, 200),
-    "DELETE /tree": ("/tree?prefix=none", None, 200),
+    "POST /console/command": ("/console/command", encode_command([b"INFO"]), 200),
     "GET /cluster/hotkeys": ("/cluster/hotkeys?seconds=1", None, 200),
     "POST /cluster/leader": ("/cluster/leader", {"to": "node-9"}, 409),
     "POST /cluster/members": ("/cluster/members", {"id": "node-1", "raft": UNUSED}, 409),
     "PUT /cluster/members/{id}": ("/cluster/members/node-9", {"raft": UNUSED}, 409),
     "DELETE /cluster/members/{id}": ("/cluster/members/node-9", None, 409),
     "POST /cluster/members/{id}/promote": ("/cluster/members/node-9/promote", None, 409),
-    "POST /cluster/quotas": ("/cluster/quotas", {"bytes": 0}, 200),
-    "POST /cluster/settings": ("/cluster/settings", {"logging.slow_log_us": "1s"}, 200),
     "POST /defrag": ("/defrag", None, 200),
+}
+ROUTES_ON_NAMED = {       # the query, the body, and the value on b afterwards
+    "GET /tree": ("prefix=k", None, "1"),
+    "DELETE /tree": ("match=k*", None, None),
+    "POST /cluster/quotas": ("", {"bytes": 0}, "1"),
+    "POST /cluster/settings": ("", {"logging.slow_log_us": "1s"}, "1"),
 }
 ROUTES_REFUSED = {"POST /lease": {"ttl": 30}, "PUT /lease/{id}": None, "DELETE /lease/{id}": None}
 ROUTES_ON_ALL: dict[str, Any] = {}
@@ -478,12 +499,17 @@ def test_a_route_covers_one_shard_and_names_it(two, name):
 
 
 @e2e
-@case_of(ROUTES_ON_ONE, "GET /kv")
-@pytest.mark.parametrize("path", ["/kv", "/tree"])
-def test_a_list_of_keys_covers_one_shard_and_names_it(two, path):
-    listed = two.http(two.b, f"GET {path}?prefix=k").body
-    assert listed["shard"] == "b"
-    assert (ON_A in json.dumps(listed), ON_B in json.dumps(listed)) == (False, True)
+@pytest.mark.parametrize("entry", "ab")
+@pytest.mark.parametrize("name", ROUTES_ON_NAMED)
+def test_a_route_needs_the_name_of_its_shard(two, name, entry):
+    query, body, value = ROUTES_ON_NAMED[name]
+    refused = two.http(getattr(two, entry), f"{name}?{query}", body)
+    assert (refused.status, refused.body["code"], two.values()) == (400, "INVALID_PARAMETER", ["1", "1"])
+    assert "add shard=NAME, and repeat it for each of a, b" in refused.body["error"]
+    served = two.http(getattr(two, entry), f"{name}?shard=b&{query}", body)
+    assert (served.status, served.headers["X-Fastkv-Shard"], served.body["shard"]) == (200, "b", "b")
+    assert (ON_A in json.dumps(served.body), ON_B in json.dumps(served.body)) == (False, name == "GET /tree")
+    assert two.values() == ["1", value]
 
 
 @e2e
@@ -495,10 +521,19 @@ def test_a_route_is_refused(two, name):
 @e2e
 @case_of(ROUTES_ON_ALL, "GET /kv", "DELETE /kv")
 def test_routes_on_many_keys_cover_all_shards(two):
-    listed = two.http(two.a, "GET /kv?prefix=k&all_shards=true").body
+    listed = two.http(two.a, "GET /kv?prefix=k").body
     assert ([item["key"] for item in listed["items"]], listed.get("shard")) == (sorted([ON_A, ON_B]), None)
     assert two.http(two.a, "DELETE /kv?prefix=k").body["deleted"] == 2
     assert two.values() == [None, None]
+
+
+@e2e
+@case_of(ROUTES_ON_ALL, "POST /console/command")
+def test_a_console_command_without_keys_covers_all_shards(two):
+    command = encode_command([b"KEYS", b"k*"])
+    assert "X-Fastkv-Shard" not in two.http(two.a, "POST /console/command", command).headers
+    _, reply = two.a.request("POST", "/console/command", command, {"Content-Type": "application/x-resp"})
+    assert set(parse_reply(reply)) == {ON_A.encode(), ON_B.encode()}
 
 
 @e2e
@@ -544,8 +579,6 @@ ACTIONS_ON_ONE = {      # the other fields, and the status
     "settings": ({}, Status.OK),
     "trial": ({}, Status.OK),
     "hotkeys": ({"seconds": 1}, Status.OK),
-    "quota": ({"bytes": 0}, Status.OK),
-    "configure": ({"settings": {"logging.slow_log_us": "1s"}}, Status.OK),
     "add": ({"id": "node-1", "raft": UNUSED}, Status.CHANGE_REFUSED),
     "promote": ({"id": "node-9"}, Status.CHANGE_REFUSED),
     "remove": ({"id": "node-9"}, Status.CHANGE_REFUSED),
@@ -557,6 +590,12 @@ ACTIONS_ON_ONE = {      # the other fields, and the status
     "shard": ({"action": "undo"}, Status.CHANGE_REFUSED),
 }
 FRAMES_ON_ONE: dict[str, Any] = {f"ADMIN {action}": case for action, case in ACTIONS_ON_ONE.items()}
+FRAMES_ON_NAMED: dict[str, Any] = {
+    "SCAN": encode_scan_request(ScanRequest(b"k", b"l")),
+    "BACKUP": encode_backup_request(BackupRequest(0, 0)),
+    "ADMIN quota": b'{"do": "quota", "bytes": 0}',
+    "ADMIN configure": b'{"do": "configure", "settings": {"logging.slow_log_us": "1s"}}',
+}
 FRAMES_ON_ALL: dict[str, Any] = {}
 FRAMES_REFUSED: dict[str, Any] = {}
 
@@ -564,6 +603,11 @@ FRAMES_REFUSED: dict[str, Any] = {}
 def ask(node, opcode: Opcode, body: bytes = b""):
     with raw_client(node) as client:
         return client.ask(opcode, body)
+
+
+def naming_b(two) -> RawClient:
+    hello = encode_hello_body(CLIENT_ROLE, "", "b", two.b.headers["Authorization"].encode())
+    return RawClient(two.b.raft_port, hello, two.b.tls)
 
 
 def admin(node, **request: object):
@@ -605,14 +649,35 @@ def test_reports_name_their_shard(two):
 
 
 @e2e
-@case_of(FRAMES_ON_ONE, "SCAN", "DELETE_RANGE")
-def test_a_range_across_slots_is_flagged(two):
-    page = ask(two.b, Opcode.SCAN, encode_scan_request(ScanRequest(b"k", b"l")))
-    assert (page.flags & FrameFlag.ONE_SHARD, KEY in page.body, ON_A.encode() in page.body) == (0x20, True, False)
-    naming_b = encode_hello_body(CLIENT_ROLE, "", "b", two.b.headers["Authorization"].encode())
-    with RawClient(two.b.raft_port, naming_b, two.b.tls) as client:
+@pytest.mark.parametrize("name", list(FRAMES_ON_NAMED))
+def test_a_frame_needs_the_name_of_its_shard_in_hello(two, name):
+    opcode, body = Opcode[name.split()[0]], FRAMES_ON_NAMED[name]
+    refused = ask(two.b, opcode, body)
+    assert (refused.code, b"would cover only shard b: name it in HELLO" in refused.body) == (Status.SHARDED, True)
+    with two.reaching_only(two.b), naming_b(two) as client:
+        assert client.ask(opcode, body).code == Status.OK
+
+
+@e2e
+@case_of(FRAMES_ON_NAMED, "DELETE_RANGE")
+def test_a_range_across_slots_is_flagged_if_hello_has_named_the_shard(two):
+    with naming_b(two) as client:
+        page = client.ask(Opcode.SCAN, FRAMES_ON_NAMED["SCAN"])
+        assert (page.flags & FrameFlag.ONE_SHARD, KEY in page.body, ON_A.encode() in page.body) == (0x20, True, False)
         assert client.ask(Opcode.DELETE_RANGE, write(b"k", b"l")).flags & FrameFlag.ONE_SHARD
     assert two.values() == ["1", None]
+
+
+@e2e
+def test_a_client_that_stays_with_its_node_scans_one_shard_only_on_request(two):
+    def keys(client, **options) -> list[str]:
+        return [item.key.decode() for item in client.scan("k", **options)]
+
+    with pytest.raises(Sharded, match="follow_leader=True"):
+        keys(two.clients[two.b])
+    assert keys(two.clients[two.b], consistency="stale") == [ON_B]
+    with binary_client(two.b, cluster="b") as named:
+        assert keys(named) == [ON_B]
 
 
 @e2e
@@ -624,13 +689,12 @@ def test_a_deletion_across_slots_covers_all_shards(two):
 
 
 @e2e
-@case_of(FRAMES_ON_ONE, "HELLO", "PING", "SESSION", "BACKUP", "COMPACT")
+@case_of(FRAMES_ON_ONE, "HELLO", "PING", "SESSION", "COMPACT")
 def test_hello_names_the_shard_of_the_other_frames(two):
     bodies = {
         Opcode.PING: b"",
         Opcode.SESSION: ONE,
         Opcode.COMPACT: write(value=struct.pack("<Q", two.revision)),
-        Opcode.BACKUP: encode_backup_request(BackupRequest(0, 0)),
     }
     with two.reaching_only(two.b), raw_client(two.b) as client:
         assert decode_hello_reply(client.hello.body).cluster == "b"
@@ -659,16 +723,19 @@ def test_a_change_of_access_covers_all_shards(two):
 @pytest.mark.parametrize(
     ("declared", "tables"),
     [
-        (declarations.command_scopes, (COMMANDS_BY_KEY, COMMANDS_ON_ALL, COMMANDS_ON_ONE, COMMANDS_REFUSED)),
-        (declarations.route_scopes, (ROUTES_BY_KEY, ROUTES_ON_ALL, ROUTES_ON_ONE, ROUTES_REFUSED)),
-        (declarations.binary_scopes, (FRAMES_BY_KEY, FRAMES_ON_ALL, FRAMES_ON_ONE, FRAMES_REFUSED)),
+        (
+            declarations.command_scopes,
+            (COMMANDS_BY_KEY, COMMANDS_ON_ALL, COMMANDS_ON_NAMED, COMMANDS_ON_ONE, COMMANDS_REFUSED),
+        ),
+        (declarations.route_scopes, (ROUTES_BY_KEY, ROUTES_ON_ALL, ROUTES_ON_NAMED, ROUTES_ON_ONE, ROUTES_REFUSED)),
+        (declarations.binary_scopes, (FRAMES_BY_KEY, FRAMES_ON_ALL, FRAMES_ON_NAMED, FRAMES_ON_ONE, FRAMES_REFUSED)),
     ],
     ids=["commands", "routes", "binary"],
 )
 def test_every_request_declares_the_scopes_that_its_cases_show(declared, tables):
     assert not [name for name, scope in declared().items() if not scope], "declare their scopes: see CONTRIBUTING.md"
     shown: dict[str, Scope] = {}
-    for scope, table in zip((Scope.KEY, Scope.ALL, Scope.ONE, Scope.REFUSED), tables, strict=True):
+    for scope, table in zip((Scope.KEY, Scope.ALL, Scope.NAMED, Scope.ONE, Scope.REFUSED), tables, strict=True):
         for name in table:
             shown[name] = shown.get(name, scope) | scope
     assert shown == {name: scope for name, scope in declared().items() if scope != Scope.NO_CLUSTER}
@@ -705,6 +772,20 @@ def test_a_change_reaches_only_the_chosen_shard(two):
 
 
 @e2e
+def test_a_change_over_http_reaches_only_the_named_shard(two):
+    def each(path: str) -> list[Any]:
+        return [two.http(two.a, f"GET /cluster/{path}?shard={name}").body for name in "ab"]
+
+    two.http(two.a, "POST /cluster/quotas", {"bytes": "2GiB"})
+    two.http(two.a, "POST /cluster/quotas?shard=b", {"bytes": "3GiB"})
+    assert [report["cluster"]["quota_bytes"] for report in each("quotas")] == [None, 3 << 30]
+    two.http(two.a, "POST /cluster/quotas?shard=b", {"bytes": 0})
+    two.http(two.a, "POST /cluster/settings", {"logging.slow_log_entries": 78})
+    two.http(two.a, "POST /cluster/settings?shard=b", {"logging.slow_log_entries": 78})
+    assert [one["settings"]["node-1"]["logging.slow_log_entries"] == 78 for one in each("settings")] == [False, True]
+
+
+@e2e
 def test_healthy_keys_of_two_shards_are_not_called_missing(two):
     line = f"inspect data --prefix k --endpoints {two.a.endpoint},{two.b.endpoint}"
     assert "missing" not in two.done(line)
@@ -714,14 +795,15 @@ def test_healthy_keys_of_two_shards_are_not_called_missing(two):
 
 
 @e2e
-def test_the_name_of_the_cluster_selects_the_shard_of_a_backup(two):
-    saved = two.done(f"snapshot save b.fkvbackup --cluster b --json --endpoints {two.a.endpoint},{two.b.endpoint}")
-    assert json.loads(saved)["cluster"] == "b"
+def test_the_guard_of_a_backup_job_from_before_the_split_does_not_name_a_shard(two):
+    refused = two.cli("snapshot save - --cluster a")
+    assert (refused.exit_code, refused.stdout) == (2, "")
+    assert "pass --shard NAME, or back up all with `fastkv shard backup`" in refused.stderr
 
 
 @e2e
 def test_a_snapshot_for_etcd_names_the_shard_that_it_covers(two):
-    two.done("snapshot save a.fkvbackup")
+    two.done("snapshot save a.fkvbackup --shard a")
     assert "only the slots 0-8191 of shard a" in two.cli("snapshot to-etcd a.fkvbackup etcd.db --partial").stderr
 
 
@@ -736,13 +818,18 @@ def test_shards_are_told_apart_by_any_address_and_while_one_is_down(deployment):
     unsharded = cli(f"member list --json --endpoints {lone.endpoints}")
     assert (list(json.loads(unsharded.stdout)), unsharded.stderr) == (["members"], "")
     assert "is not sharded" in cli(f"member list --shard a --endpoints {lone.endpoints}").stderr
+    assert cli(f"quota set 1GiB --shard lone --endpoints {lone.endpoints}").exit_code == 0     # as the chart does
     assert "shard 'c' not found; the shards are a, b" in cli("member list --shard c").stderr
-    assert "several shards (a, b)" in cli(f"quota set 1GiB --endpoints {alias(a)},{alias(b)}").stderr
+    assert "several shards (a, b)" in cli(f"member remove node-9 --endpoints {alias(a)},{alias(b)}").stderr
     assert b.endpoint in cli(f"member list --shard b --endpoints {alias(a)},{alias(b)}").stdout
 
     b.kill()
-    assert "several shards (a, b)" in cli(f"quota set 1GiB --endpoints {a.endpoint},{b.endpoint}").stderr
-    assert "may belong to another shard than a" in cli(f"quota set 1GiB --endpoints {a.endpoint},{alias(b)}").stderr
+    assert "several shards (a, b)" in cli(f"member remove node-9 --endpoints {a.endpoint},{b.endpoint}").stderr
+    assert "may belong to another shard" in cli(f"member remove node-9 --endpoints {a.endpoint},{alias(b)}").stderr
+    for endpoints in a.endpoint, f"{b.endpoint},{a.endpoint}":
+        defrag = cli(f"defrag --timeout 2 --endpoints {endpoints}")
+        assert (defrag.exit_code, "the store went" in defrag.stdout) == (4, True)
+        assert " of shard b: " in defrag.stderr
     assert cli("quota set 1GiB --shard b --timeout 1").exit_code == 4
     report = json.loads(cli(f"quota list --json --endpoints {a.endpoint},{alias(b)}").stdout)
     assert (report["shard"], report["cluster"]["quota_bytes"]) == ("a", None)

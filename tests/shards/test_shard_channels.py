@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.framework.clients import TIMEOUT_S, redis_client, subscribed
+from tests.framework.clients import TIMEOUT_S, subscribed
 from tests.framework.cluster import eventually
 from tests.redis.queues.packages import provide
-from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment, cluster_port, release
+from tests.shards.deployment import HIGH, LOW, MIDDLE, Deployment, cluster_port, cluster_port_client, release
 
 pytestmark = pytest.mark.e2e
 
@@ -64,9 +64,9 @@ def test_all_nodes_know_the_new_shard_before_a_subscription_ends(any_deployment)
     standby = deployment.begin(a, deployment.add("d"))
     standby.start()
     enter, ports = deployment.enter_context, [cluster_port(*standby)]
-    clients = [enter(redis_client(node, port=cluster_port(node))) for node in (*b, *standby, *a)]
+    clients = [enter(cluster_port_client(node)) for node in (*b, *standby, *a)]
     assert all(owner_of(client, MIDDLE_SLOT) for client in clients)
-    subscriber = enter(subscribed(redis_client(a.followers()[0]), MIDDLE, kind="ssubscribe"))
+    subscriber = enter(subscribed(cluster_port_client(a.followers()[0]), MIDDLE, kind="ssubscribe"))
     with publishing(deployment, MIDDLE) as replies, ThreadPoolExecutor(1) as pool:
         eventually(lambda: replies)
         split = pool.submit(deployment.finish, standby)
@@ -84,14 +84,14 @@ def test_a_subscription_ends_although_a_node_is_down(deployment, fault):
     a, (other,) = deployment.start(a=1, b=1)
     standby = deployment.begin(a, deployment.add("d"))
     standby.start()
-    with subscribed(redis_client(*a), MIDDLE, kind="ssubscribe") as subscriber:
+    with subscribed(cluster_port_client(*a), MIDDLE, kind="ssubscribe") as subscriber:
         if fault == "killed":
             other.kill()
         else:
             deployment.enter_context(other.paused())
         release(a, standby)
         assert read_until_unsubscribed(subscriber) == []
-    with redis_client(*standby) as client:
+    with cluster_port_client(*standby) as client:
         assert client.spublish(MIDDLE, "message") == 0
 
 
@@ -102,11 +102,11 @@ def test_subscribers_return_to_the_source_of_a_cancelled_split(deployment):
     standby.password_file.unlink()
     standby.start()
     release(a, standby)
-    with subscribed(redis_client(*standby), MIDDLE, kind="ssubscribe") as subscriber:
+    with subscribed(cluster_port_client(*standby), MIDDLE, kind="ssubscribe") as subscriber:
         deployment.run("shard", "split", "cancel")
         assert read_until_unsubscribed(subscriber) == []
     for (node,) in a, b:
-        with redis_client(node, port=cluster_port(node)) as client:
+        with cluster_port_client(node) as client:
             eventually(lambda client=client: owner_of(client, MIDDLE_SLOT) == cluster_port(*a))
 
 

@@ -13,7 +13,7 @@ from fastkv.cli.local_cluster.postgres import postgres_settings
 from tests.e2e.capacity import MIB, mounted
 from tests.framework.clients import TIMEOUT_S, binary_client, redis_client, subscribed
 from tests.framework.cluster import eventually
-from tests.shards.deployment import HIGH, LOW, Deployment, release
+from tests.shards.deployment import HIGH, LOW, Deployment, cluster_port_client, release
 
 pytestmark = pytest.mark.e2e
 
@@ -32,7 +32,7 @@ def test_waiting_clients_follow_their_keys(tmp_path):
         next(scan)
         kv.put(HIGH, "before")
         pops = [pool.submit(client.blpop, f"{tag}list", TIMEOUT_S) for tag in (LOW, HIGH)]
-        channel = enter(subscribed(redis_client(node), HIGH, kind="ssubscribe"))
+        channel = enter(subscribed(cluster_port_client(node), HIGH, kind="ssubscribe"))
         watching = enter(enter(redis_client(node)).pipeline())
         watching.watch(HIGH)
         caching = enter(redis_client(node, protocol=3, single_connection_client=True))
@@ -46,9 +46,9 @@ def test_waiting_clients_follow_their_keys(tmp_path):
         assert channel.get_message(timeout=TIMEOUT_S)["type"] == "sunsubscribe"
         assert caching.connection._sock.recv(100) == b">2\r\n$10\r\ninvalidate\r\n_\r\n"
         watching.multi()
-        with pytest.raises(redis.exceptions.MovedError):
-            watching.set(HIGH, "lost").execute()
         kv.put(HIGH, "after")
+        with pytest.raises(redis.WatchError):
+            watching.set(HIGH, "lost").execute()
         assert [next(changes).text for _ in range(2)] == ["before", "after"]
         assert node.request(*once) == standby.leader().request(*once) == stored
         with pytest.raises(fastkv.CursorExpired):
@@ -88,7 +88,7 @@ def test_both_sides_keep_all_kinds_of_data_and_return_the_space(deployment):
         cluster.start()
     deployment.wait_until_serving(source, standby)
     for (node,), tag in (source, LOW), (standby, HIGH):
-        with redis_client(node, db=3) as client:
+        with cluster_port_client(node, db=3) as client:
             eventually(lambda tag=tag: client.hkeys(tag) == [b"lasting"])
             assert (client.expiretime(tag), client.xpending(f"{tag}stream", "group")["pending"]) == (4_000_000_000, 1)
             assert (client.fcall("one", 0), client.dbsize()) == (1, 203)
@@ -215,7 +215,7 @@ def test_a_split_relieves_a_full_disk(deployment):
             all(client.set(number, os.urandom(50_000)) for number in range(10_000))
         count, standby = client.dbsize(), deployment.split(source, deployment.add("d"))
         deployment.wait_until_serving(source, standby)
-        assert client.dbsize() + standby.leader().health()["keys"] == count
+        assert client.dbsize() == count > standby.leader().health()["keys"] > 0
         eventually(lambda: client.set(LOW, bytes(MIB)), ignoring=redis.ResponseError, every_s=0.2)
 
 

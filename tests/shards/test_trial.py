@@ -8,14 +8,13 @@ import subprocess
 import sys
 
 import pytest
-import redis
 
 from fastkv.chaos.local.ports import HOST
 from fastkv.server.connections.trial_recorder import TRIAL_FILE
 from fastkv.service.shards.trial import Finding
 from tests.framework.clients import TIMEOUT_S, binary_client, cli_environment, raw_client, redis_client, subscribed
 from tests.framework.cluster import eventually
-from tests.shards.deployment import HIGH, cluster_port, states
+from tests.shards.deployment import HIGH, LOW, states
 
 pytestmark = pytest.mark.e2e
 
@@ -36,6 +35,13 @@ def counts(findings):
     return {finding: count for finding, (count, _) in findings.items()}
 
 
+def watch_and_write(client, watched, written):
+    with client.pipeline() as transaction:
+        transaction.watch(watched)
+        transaction.multi()
+        assert transaction.set(written, "v").execute() == [True]
+
+
 def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
     (cluster,) = deployment.start(a=3)
     first, second, third = cluster
@@ -43,45 +49,34 @@ def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
         revision = kv.put("user:1", "Ada")
         client.set("user:2", "Bob")
         assert not list(kv.scan(HIGH, revision=revision))
-        assert first.request("GET", "/kv?all_shards=true")[1]["count"] == 2
+        assert len(list(kv.scan("user:"))) == first.request("GET", "/kv?prefix=user:")[1]["count"] == 2
+        kv.delete_prefix("session:")
+    with redis_client(third) as client, subscribed(redis_client(third), "__keyspace@*", kind="psubscribe"):
+        client.scan(), client.keys(), client.dbsize(), client.script_load("return 1"), client.publish("news", "")
+        client.eval("redis.call('get', KEYS[1]) redis.call('get', '{b}2')", 1, "{b}1")
+        watch_and_write(client, f"{LOW}version", f"{LOW}data")
     text, findings = report(deployment)
     assert (findings, "No request since" in text, "warning" in text) == ({}, True, False)
 
-    for node in cluster:
-        assert node.request("GET", "/kv?prefix=user:")[0] == node.request("GET", "/kv/user:1")[0] == 200
-    second.request("GET", "/kv", None, {"Accept": "application/x-ndjson"})
     second.request("GET", f"/kv?revision={revision}")
-    second.request("GET", "/tree")
-    second.request("DELETE", "/kv?prefix=session:")
     with socket.create_connection((HOST, third.http_port), TIMEOUT_S) as watching:
         watching.sendall(b"GET /watch?prefix=flags/ HTTP/1.1\r\nHost: [::1]\r\n\r\n")
         assert b" 200 " in watching.recv(100)
     with binary_client(third) as kv, kv.watch(prefix="flags/"):
-        assert len(list(kv.scan("user:"))) == len(list(kv.scan("user:", revision=revision))) + 1
-        kv.delete_prefix("session:")
+        assert len(list(kv.scan("user:", revision=revision))) == 1
     raw_client(third).close()
-    with redis_client(third) as client, subscribed(redis_client(third), "__keyspace@*", kind="psubscribe"):
-        client.scan(), client.keys(), client.dbsize(), client.script_load("return 1"), client.publish("news", "")
-        client.flushall()
-        client.eval("redis.call('get', '{b}1') redis.call('get', '{b}2')", 0)
+    with redis_client(third) as client:
         client.eval(CROSSING, 0)
-    with socket.create_connection((HOST, cluster_port(third)), TIMEOUT_S, ("127.0.0.2", 0)) as plain:
-        plain.sendall(b"GET user:1\r\n")
-        assert plain.recv(100) == b"$-1\r\n"
+        watch_and_write(client, HIGH, LOW)
+        client.pipeline().keys().execute()
+        client.pipeline().flushdb().set(LOW, "v").execute()
 
-    expected = dict.fromkeys(Finding, 1) | {
-        Finding.WATCH: 2,
-        Finding.SCAN_AT_REVISION: 2,
-        Finding.HTTP_KEY: 3,
-        Finding.HTTP_SCAN: 3,
-        Finding.DELETION: 2,
-        Finding.REDIS_KEYSPACE: 5,
-    }
+    expected = dict.fromkeys(Finding, 1) | {Finding.WATCH: 2, Finding.SCAN_AT_REVISION: 2, Finding.REDIS_ALL_KEYS: 3}
     text, findings = report(deployment)
     assert counts(findings) == expected
     assert re.fullmatch(r"prefix 'flags/' from 127.0.0.1:\d+, on node-3", findings[Finding.WATCH][1])
+    assert re.fullmatch(r"WATCH '{a}' from 127.0.0.1:\d+, on node-3", findings[Finding.REDIS_WATCH][1])
     assert findings[Finding.REDIS_SCRIPT][1].startswith(f"script {hashlib.sha1(CROSSING.encode()).hexdigest()}, on ")
-    assert text.index("will fail") < text.index("watches of") < text.index("will change") < text.index("HTTP requests")
 
     third.stop()
     cluster.leader()
@@ -96,16 +91,9 @@ def test_every_api_on_every_node_is_reported_also_after_a_restart(deployment):
 def test_the_record_starts_with_open_clients_survives_a_kill_and_ends_with_undo(deployment):
     (node,) = cluster = deployment.add("a")
     cluster.start()
-    node.request("GET", "/kv/before")
-    with (
-        binary_client(node) as kv,
-        kv.watch(prefix="flags/"),
-        redis.Redis(HOST, node.raft_port, socket_timeout=TIMEOUT_S) as client,
-        subscribed(redis_client(node), "__keyevent@0__:expired"),
-    ):
-        client.dbsize()
+    with binary_client(node) as kv, kv.watch(prefix="flags/"):
         deployment.run("shard", "init", node.endpoint)
-        kinds = {Finding.WATCH, Finding.PINNED_CLIENT, Finding.REDIS_CLIENT, Finding.REDIS_NOTIFICATIONS}
+        kinds = {Finding.WATCH, Finding.PINNED_CLIENT}
         file = node.data_path / TRIAL_FILE
         eventually(lambda: all(kind.name in file.read_text() for kind in kinds), ignoring=FileNotFoundError)
     node.kill()

@@ -26,6 +26,7 @@ from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.sim.memory_store import MemoryStore
 from tests.sim.oracle import Oracle
 from tests.sim.plan import Feature
+from tests.sim.shard_forwarder import ShardForwarder
 from tests.sim.shard_link import ShardLink
 
 if TYPE_CHECKING:
@@ -194,14 +195,17 @@ def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
     channels = process.channels
     listeners = ServiceListeners(
         on_published=channels.deliver_received, on_gap=channels.close_listeners, on_auth_switched=lambda: None,
+        on_tracked_forwarded=lambda requests: process.redis.track_forwarded(requests),
         on_rejoin=_cannot_rejoin, admit_reply=lambda nbytes: True,
         list_nodes=lambda: list_endpoints(process.redis.clients), list_clients=tuple, client_problems=tuple,
     )  # fmt: skip
-    service = NodeService(config, node, StatusSources(), process.links, listeners, connect=partial(ShardLink, process))
+    service = NodeService(
+        config, node, StatusSources(), process.links, listeners, connect=partial(ShardLink, process),
+        forwarder=ShardForwarder(process),
+    )  # fmt: skip
     server = RedisServer(
         config, service, channels, node=node, outbox=node.outbox, ingress=node.commands.ingress, path=node.commands,
         cursors=node.commands.engine.cursors, pop_recovery=node.pop_recovery, peers=node.peers,
-        on_disconnect=lambda session: None,
     )  # fmt: skip
     if Feature.SENTINELS in plan.features:
         server.failover.start()

@@ -34,6 +34,15 @@ class Connection(asyncio.Transport):
         data = "".join(f"{command}\r\n" for command in commands).encode()
         self.process.later(1, lambda: self._is_closed or self.protocol.feed(data))
 
+    def keep_to_one_shard(self) -> None:
+        """Be a client of the cluster port in one respect: get MOVED for the keys of other shards."""
+
+        def change() -> None:
+            session = self.process.redis.connections[self.protocol]
+            session.info.is_for_one_shard = session.state.is_for_one_shard = True
+
+        self.process.later(0, change)
+
     def write(self, data: bytes) -> None:
         """Check that the data consists of whole messages, and deliver them."""
         self._reader.feed(data + b"+END\r\n")       # a message that lacks elements would swallow it

@@ -74,6 +74,7 @@ def deterministic(seed: int) -> Iterator[None]:
 
     with ExitStack() as stack:
         stack.enter_context(mock.patch("time.monotonic", monotonic))
+        stack.enter_context(mock.patch("fastkv._core.redis.connection.dispatcher.monotonic", monotonic))
         stack.enter_context(mock.patch("secrets.randbits", random.Random(f"IDs {seed}").getrandbits))
         stack.enter_context(mock.patch.object(MasterTracker.__init__, "__defaults__", (monotonic,)))
         stack.enter_context(mock.patch.object(Tracker, "__hash__", lambda tracker: tracker.id))

@@ -5,6 +5,7 @@ import asyncio
 from fastkv._core.codes import Status
 from fastkv.errors import Unavailable, error_for
 from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.wire.shards import CHANGES_WAIT_S, Ask
 from tests.sim.events import MS
 
 
@@ -33,7 +34,8 @@ class ShardLink:
             target.service.shards.handle_request(UNRESTRICTED, bytes([ask]) + body, respond)
 
         send(target, handle)
-        process.later(300 * MS if target else MS, finish, None, b"")
+        wait_us = int(CHANGES_WAIT_S * 1e6) if ask == Ask.CHANGES and body else 0
+        process.later(300 * MS + wait_us if target else MS, finish, None, b"")
         status, response = await future
         if status != Status.OK:
             raise Unavailable("no response") if status is None else error_for(status, response.decode())

@@ -11,7 +11,7 @@ Besides each cluster's `Oracle` and the checks of `shard_clients`:
 import gc
 from contextlib import ExitStack
 from dataclasses import replace
-from itertools import combinations
+from itertools import batched, combinations
 
 from fastkv._core.codes import PRIVATE_DB
 from fastkv._core.internal_key import split_key
@@ -38,7 +38,10 @@ def split_in(stored):
 
 
 class Deployment:
-    """One seed. `standby_ahead_ms` is the error of the standbys' wall clocks, and `settings` override the plan."""
+    """One seed. `standby_ahead_ms` is the error of the standbys' wall clocks, and `settings` override the plan.
+
+    `faults` is a flag, or the kinds of faults with their weights.
+    """
 
     def __init__(self, seed, *, faults=True, cancels=0.4, rivals=0.3, standby_ahead_ms=0, **settings):
         plan = draw(seed, Feature.LONG_REQUESTS if seed % 3 == 2 else NO_FEATURES)
@@ -48,6 +51,8 @@ class Deployment:
         ).sized_for_keys()  # fmt: skip
         # Without recovery, a repeated job proves a repeated write. tests/shards/load.py splits with recovery.
         self.plan = replace(self.plan, recovers_pops=False, **settings)
+        if isinstance(faults, tuple):
+            self.plan = replace(self.plan, faults=faults)
         self.seed, self._has_faults, self._cancels, self._rivals = seed, faults, cancels, rivals
         self._standby_ahead_ms = standby_ahead_ms
         self.worlds, self.running, self.outcomes, self._cleanups = {}, [], [], ExitStack()
@@ -206,10 +211,17 @@ class Deployment:
         self._until(lambda: all(map(self._is_settled, self.running)), "the sweeps")
         if missing_slots(self._slots[world].record.own for world in self.running):
             raise Violation("some slots have no owner")
+        self.events.run(self.events.now + 1500 * MS)       # for streams that resume after the last fault
+        clients.check_unseen()
+        clients.subscriber.check_end()
+        clients.cache.check_end(lambda key: self._read("GET", key))
         for key, counter in clients.counters.items():
             counter.begin(key, 0)(self._read("GET", key))
         for number in range(KEYS):
             clients.receive(self._read("LRANGE", f"queue:{number}", "0 -1"))
+            fields = self._read("HGETALL", f"marks:{number}")
+            clients.check_marks(f"marks:{number}", dict(batched(fields, 2, strict=True)))
+            self._read("DEL", f"marks:{number}")
             self._read("DEL", f"hash:{number}")
             self._read("DEL", f"queue:{number}")
         if len(lost := clients.pushed - clients.popped) > clients.open_pops:
@@ -227,7 +239,7 @@ class Deployment:
 
         def step():
             if not (found := [each for each in replies if each not in (NOT_DONE, UNKNOWN)]) and world.leader():
-                self.clients.send(world.leader().process, f"{name} {key} {arguments}", replies.append)
+                self.clients.send_pipeline(world.leader().process, [(f"{name} {key} {arguments}", replies.append)])
             return found
 
         return self._until(step, f"{name} {key}")[0]

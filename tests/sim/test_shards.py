@@ -1,5 +1,6 @@
 """Splits keep their guarantees in the simulator, which catches each planted bug."""
 
+import asyncio
 from contextlib import contextmanager
 from dataclasses import replace
 from unittest import mock
@@ -8,15 +9,18 @@ import pytest
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
+from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.model.shard_map import ShardRecord
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.requests.proposer import Proposer
 from fastkv.node.requests.reads import ReadPath
 from fastkv.node.shard_log import ShardLog
-from fastkv.service.shards import changes, local
+from fastkv.service.cross_shard.command_exchange import Exchange
+from fastkv.service.shards import change_streams, changes, local
 from fastkv.service.shards.duties import Duties
 from fastkv.service.shards.standby import Standby
 from fastkv.service.shards.sweep import Sweep
+from fastkv.wire.forwarded_commands import Mode
 from tests.sim.oracle import Violation
 from tests.sim.shards import Deployment
 
@@ -27,6 +31,20 @@ SLOW_JOINS = {
     "faults": True, "fault_us": (10**9, 10**9), "changes": (("add", 1),), "change_us": (50_000, 100_000), "rivals": 1,
     "snapshot_chunk_bytes": 200,
 }  # fmt: skip
+ELECTIONS = {
+    "faults": (("crash leader", 2), ("pause leader", 1), ("cut off leader", 1)), "fault_us": (200_000, 500_000),
+    "changes": (("transfer", 1),), "patience": 10, "snapshot_log_bytes": 1 << 30, "waiting_limit_bytes": 1 << 20,
+}  # fmt: skip
+"""Forwarded commands outlast these faults, so they are repeated to the next leader."""
+
+
+@pytest.mark.long
+@pytest.mark.sample
+@pytest.mark.parametrize("seed", range(4))
+def test_forwarded_commands_outlast_elections_and_a_split(seed):
+    clients = Deployment(seed, cancels=0, rivals=0, **ELECTIONS).run().clients
+    assert clients.subscriber.count
+    assert clients.cache.hits
 
 
 @pytest.mark.long
@@ -45,6 +63,11 @@ def test_a_cancellation_races_with_the_takeover():
 
 def test_a_new_shard_continues_from_the_time_of_its_source():
     assert Deployment(0, faults=False, cancels=0, standby_ahead_ms=HOUR_MS).run(attempts=1).outcomes == ["done"]
+
+
+def test_a_seed_repeats_its_run():
+    first, second = (Deployment(4).run() for _ in range(2))
+    assert first.events.count == second.events.count
 
 
 def test_members_join_a_standby():
@@ -93,7 +116,29 @@ def take_back_unasked(self, record, request):
     return changes.roll_back_release(record)
 
 
+async def send_as_new(self, message, *arguments, send=Exchange._send):
+    if (response := await send(self, message, *arguments)) is None and message.mode is Mode.WRITES:
+        message.is_repeated = False
+    return response
+
+
+async def start_late(self):
+    await asyncio.sleep(0.1)
+    self.revision, self._slots_revision, _ = await self._request(b"")
+    self._sources = None
+
+
 BUGS = {
+    "a shard does not search its log for a repeated batch": (
+        mock.patch.object(ShardLog, "find_outcomes", return_value=()), "repeated (write|notification)", ELECTIONS,
+    ),
+    "a batch without a response is forwarded as a new one": (
+        mock.patch.object(Exchange, "_send", send_as_new), "repeated (write|notification)", ELECTIONS,
+    ),
+    "a new shard's changes are followed from a later revision": (
+        mock.patch.object(change_streams._Stream, "_start", start_late), "lost notification", {},
+    ),
+    "forwarded reads are not tracked": (mock.patch.object(Invalidations, "track_forwarded"), "stale cache", {}),
     "a standby serves reads": (as_if_active(ReadPath, "start"), "lost write|early expiry", {}),
     "a standby's new member serves the reads from before its snapshot": (
         mock.patch.object(ReadPath, "refuse_all"), "lost write|early expiry", SLOW_JOINS,

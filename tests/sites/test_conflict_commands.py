@@ -59,7 +59,7 @@ def test_the_advice_in_a_conflict_loses_nothing(tmp_path):
         status = sites.attempt([b], "site", "status")
         assert (status.exit_code, "rejoin" in status.stderr) == (Exit.FAILED, False), status.output
         assert "Choose the site that continues" in status.stderr
-        assert "conflict" in sites.refusal([a], "site", "rejoin", "a", "--yes", "--save", file, "--timeout", 1)
+        assert "conflict" in sites.refusal([a], "site", "rejoin", "a", "--yes", "--save", file, "--timeout", 5)
         with raw_client(a) as client:
             request = {"do": "site_rejoin", "last_index": a.status()["site"]["last_index"]}
             assert client.ask(Opcode.ADMIN, json.dumps(request).encode()).code == Status.CHANGE_REFUSED

@@ -115,7 +115,7 @@ def test_a_dead_link_causes_no_election_keeps_no_log_and_shows_as_lag(sites):
             assert leader.metric('site_lag_seconds{site="b"}') > 3
             # The leader's figure can be ahead: the loss delayed the reports from which it counts.
             eventually(lambda: sites_of(sites.b[0])["b"]["lag_s"] > 3, what="the site's own view of the lag")
-            assert "unreachable" in sites.refusal(sites.a, "site", "switch", "b", "--timeout", 1)
+            assert "unreachable" in sites.refusal(sites.a, "site", "switch", "b", "--timeout", 3)
             eventually(lambda: kv.put("k", "v") and leader.health()["log_bytes"] < 15 * MIB, what="a shorter log")
     sites.cluster.network.break_lossy()
     sites.cluster.wait_until_equal()

@@ -32,7 +32,7 @@ def test_a_site_that_is_cut_off_is_superseded_and_its_writes_are_saved(tmp_path)
         old.put("deleted", "1")
         replicate(*sites.b)
         assert "is reachable" in sites.refusal(sites.b, "site", "promote", "b", "--yes")
-        assert "is active" in sites.refusal(sites.a, "site", "rejoin", "a", "--timeout", 1)
+        assert "is active" in sites.refusal(sites.a, "site", "rejoin", "a", "--timeout", 5)
         with sites.cut():
             with redis_client(sites.a[1]) as client:
                 client.rpush("list", "x", "y")

@@ -16,7 +16,7 @@ cdef class ReadBatch:
     cdef list tasks                     # (serve, fail) of reads that are not point reads
     cdef Py_ssize_t served              # waiters already handled, if `serve` could not finish
     cdef Py_ssize_t served_bytes        # the corresponding offset in `keys`
-    cdef bint stopped                   # the next waiter had to wait for a disk read
+    cdef readonly bint has_cold_reads   # some of the remaining waiters wait for a fetch
 
     cdef int merge(self, ReadBatch other) except -1
     cdef const uint8_t* requeue(self, const Waiter* waiter, Py_ssize_t key_at) except NULL

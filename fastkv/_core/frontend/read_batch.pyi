@@ -3,6 +3,7 @@ from collections.abc import Callable
 from fastkv._core.state.apply import Table
 
 class ReadBatch:
+    has_cold_reads: bool
     def add_task(self, serve: Callable[[], object], fail: Callable[[int], object]) -> None: ...
     def serve(
         self, table: Table, now_ms: int = 0, postpone: Callable[[int], ReadBatch | None] | None = None

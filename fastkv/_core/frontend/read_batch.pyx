@@ -10,8 +10,9 @@ from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters, refuse_foreign
 from fastkv._core.internal_key cimport hash_key, to_user
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport visible_bytes
-from fastkv._core.state.apply cimport READAHEAD_ENTRIES, Table
+from fastkv._core.state.apply cimport Table
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
+from fastkv._core.state.store.store_lookup cimport ON_DISK
 from fastkv._core.unix_time cimport copy_shifted, needs_shift
 
 from fastkv._core.state.store.store_lookup import WouldBlock
@@ -28,7 +29,7 @@ cdef class ReadBatch:
         self.waiters = Waiters()
         self.tasks = []
         self.served = self.served_bytes = 0
-        self.stopped = False
+        self.has_cold_reads = False
 
     def __len__(self):
         return self.waiters.count + len(self.tasks)
@@ -51,9 +52,9 @@ cdef class ReadBatch:
     def serve(self, Table table not None, uint64_t now_ms=0, postpone=None):
         """Answer every read from the current state.
 
-        Returns False if it must be called again later, for one of two reasons. A record is on disk, and
-        `table.fetch_queue` has the keys to fetch. Or a key has expired by `now_ms`, and the log has not deleted it yet:
-        such a key must neither be returned nor be reported missing before all nodes agree.
+        Returns False if some reads must wait for a later call, for one of two reasons. A record is on disk, and
+        `table.fetch_queue` has its key. Or a key has expired by `now_ms`, and the log has not deleted it yet: such a
+        key must neither be returned nor be reported missing before all nodes agree.
 
         For a large record, `postpone(nbytes)` returns the batch that the read moves to, or None to answer it now.
         """
@@ -65,8 +66,9 @@ cdef class ReadBatch:
         cdef ReadBatch later
         cdef bytes shifted
         cdef Waiter* waiter
+        cdef int found
         self.waiters.update_clock()
-        table.blocking = self.stopped       # the record that stopped the last call has been fetched
+        table.blocking, self.has_cold_reads = self.has_cold_reads, False    # the first may have been evicted again
         try:
             for i in range(self.served, count):
                 if not i % PREFETCH_BATCH:
@@ -77,7 +79,9 @@ cdef class ReadBatch:
                         table.slots, to_user(at + 2, key_bytes), <Sink>waiter.sink, waiter.request_id,
                         waiter.received_us):
                     pass
-                elif table.lookup(at + 2, key_bytes, &record, &record_bytes):
+                elif (found := look_up_or_queue(table, at + 2, key_bytes, &record, &record_bytes)) == ON_DISK:
+                    at, self.has_cold_reads = self.requeue(waiter, at - self.keys.data), True
+                elif found:
                     if now_ms and is_expired(record, now_ms):
                         at = self.requeue(waiter, at - self.keys.data)
                     elif record_bytes > LARGE_RECORD_BYTES and postpone and (
@@ -97,20 +101,12 @@ cdef class ReadBatch:
                         waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.received_us, NULL, 0, NULL, 0)
                 at += 2 + key_bytes
                 table.blocking = False
-        except WouldBlock as cold:
-            self.served, self.served_bytes, self.stopped = i, at - self.keys.data, True
-            for _ in range(self.served, min(self.waiters.count, self.served + READAHEAD_ENTRIES)):
-                table.queue_if_cold(at + 2, load_u16(at))
-                at += 2 + load_u16(at)
-            if not table.fetch_queue:       # it is in memory by now, but only a fetch resumes the batch
-                table.fetch_queue.append(cold.args[0])
-            return False
         finally:
             table.blocking = True
         for serve, _ in self.tasks:
             serve()
         self.tasks = []
-        self.served, self.served_bytes, self.stopped = count, at - self.keys.data, False
+        self.served, self.served_bytes = count, at - self.keys.data
         return self.waiters.count == count
 
     cdef const uint8_t* requeue(self, const Waiter* waiter, Py_ssize_t key_at) except NULL:
@@ -126,6 +122,17 @@ cdef class ReadBatch:
         self.waiters.fail(status, self.served)
         for _, fail in self.tasks:
             fail(status)
+
+
+cdef inline int look_up_or_queue(
+    Table table, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
+) except -1:
+    """Look up a key, and return a `Search` value."""
+    try:
+        return table.lookup(key, key_len, record, nbytes)
+    except WouldBlock as cold:
+        table.fetch_queue.append(cold.args[0])
+        return ON_DISK
 
 
 cdef inline bint is_expired(const uint8_t* record, uint64_t now_ms) noexcept nogil:

@@ -16,10 +16,11 @@ from fastkv._core.grpc.kv_requests cimport (
 )
 from fastkv._core.grpc.protobuf cimport (
     KeyValue, begin_message_field, header_field_bytes, key_value_field_bytes, key_value_of, key_value_of_parts,
-    varint_bytes, varint_field_bytes, write_header_field, write_key_value_field, write_varint, write_varint_field,
+    varint_field_bytes, write_header_field, write_key_value_field, write_varint_field,
 )
 from fastkv._core.internal_key cimport Key
 from fastkv._core.state.result cimport Result
+from fastkv._core.varint cimport varint_bytes, write_varint
 
 cdef enum:
     OUTCOME_BYTES = 8               # before the results of a transaction

@@ -8,11 +8,12 @@ from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
-from fastkv._core.cursor cimport Cursor, cursor_left, read_span, read_u8
+from fastkv._core.cursor cimport Cursor, cursor_left, read_span
 from fastkv._core.grpc.call cimport Endpoint
 from fastkv._core.record cimport (
     is_collection, record_create_revision, record_lease, record_mod_revision, record_type, record_version,
 )
+from fastkv._core.varint cimport read_varint, varint_bytes, write_varint
 
 
 cdef enum:
@@ -41,20 +42,6 @@ cdef inline bint is_varint(const Field* field, uint32_t number) noexcept nogil:
 
 cdef inline bint is_bytes(const Field* field, uint32_t number) noexcept nogil:
     return field.tag == number << 3 | WIRE_BYTES
-
-
-cdef inline int read_varint(Cursor* cursor, uint64_t* out) noexcept nogil:
-    """Read a varint of at most 10 bytes. Return 0, or -1 if it is invalid."""
-    cdef uint64_t value = 0
-    cdef int shift = 0
-    cdef uint8_t byte = 0
-    while shift < 70 and read_u8(cursor, &byte) == 0:
-        value |= <uint64_t>(byte & 0x7F) << shift
-        if byte < 0x80:
-            out[0] = value
-            return 0
-        shift += 7
-    return -1
 
 
 cdef inline int read_token(Cursor* cursor, Field* out) noexcept nogil:
@@ -110,23 +97,6 @@ cdef inline bytes new_message(Py_ssize_t nbytes, uint8_t** at):
     cdef bytes message = PyBytes_FromStringAndSize(NULL, nbytes)
     at[0] = <uint8_t*>PyBytes_AS_STRING(message)
     return message
-
-
-cdef inline Py_ssize_t varint_bytes(uint64_t value) noexcept nogil:
-    cdef Py_ssize_t nbytes = 1
-    while value >= 0x80:
-        value >>= 7
-        nbytes += 1
-    return nbytes
-
-
-cdef inline uint8_t* write_varint(uint8_t* at, uint64_t value) noexcept nogil:
-    while value >= 0x80:
-        at[0] = <uint8_t>(value | 0x80)
-        at += 1
-        value >>= 7
-    at[0] = <uint8_t>value
-    return at + 1
 
 
 cdef inline Py_ssize_t varint_field_bytes(uint64_t value) noexcept nogil:

@@ -92,4 +92,4 @@ cdef class _Generator:
     cdef bint has_work(self) noexcept nogil
     cdef int loop(self) except -1 nogil
     cdef int poll_python(self, uint64_t now_ns) except -1 nogil
-    cdef dict result(self)
+    cdef dict result(self, Histogram latencies)

@@ -15,6 +15,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, type_check_only
 
+from fastkv._core.loadgen.histogram import Histogram
 from fastkv._core.loadgen.workload import Workload
 
 @type_check_only
@@ -33,5 +34,6 @@ def drive(
     max_seconds: float = 60.0,
     seed: int = 1,
     on_progress: Callable[[int], object] | None = None,
+    latencies: Histogram | None = None,
     generator: _Generator | None = None,
 ) -> dict[str, Any]: ...

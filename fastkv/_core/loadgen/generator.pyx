@@ -400,7 +400,7 @@ cdef class _Generator:
                 self.deadline_ns = min(self.deadline_ns, now_ns)
         return 0
 
-    cdef dict result(self):
+    cdef dict result(self, Histogram latencies):
         cdef double seconds = max(self.ended_ns - self.started_ns, <uint64_t>1) / 1e9
         cdef Histogram all_kinds = Histogram()
         names = {int(status): status.name for status in codes.Status}
@@ -417,6 +417,8 @@ cdef class _Generator:
             if len(latency):
                 operations[kind] = {"count": len(latency), "latency_us": latency.summary_us()}
                 all_kinds.merge(latency)
+        if latencies is not None:
+            latencies.merge(all_kinds)
         return {
             "count": self.completed,
             "ok": self.statuses[<int>Status.OK],
@@ -439,7 +441,7 @@ cdef class _Generator:
 
 def drive(
     list sockets not None, Workload workload not None, *, int depth=1, uint64_t count=10_000, rate=None,
-    double max_seconds=60.0, uint64_t seed=1, on_progress=None, _Generator generator=None,
+    double max_seconds=60.0, uint64_t seed=1, on_progress=None, Histogram latencies=None, _Generator generator=None,
 ):
     """Run a workload on non-blocking sockets that have completed their handshake; see `generator.pyi`."""
     generator = generator or _Generator()
@@ -456,4 +458,4 @@ def drive(
     generator.deadline_ns = generator.started_ns + <uint64_t>(max_seconds * 1e9)
     with nogil:
         generator.loop()
-    return generator.result()
+    return generator.result(latencies)

@@ -18,7 +18,8 @@ class CommandWorkload(RedisWorkload):
     missing after a null reply, and as UNCERTAIN if WAIT returns less than 1.
 
     A zero byte and eleven digits are a placeholder. It becomes twelve digits: a random number below the given one, or
-    for 0 the number of the command, counted from `first`. Raises ValueError for invalid parameters.
+    for 0 the number of the command, counted from `first`. With eleven nines, it becomes twelve random bytes.
+    Raises ValueError for invalid parameters.
     """
 
     def __init__(

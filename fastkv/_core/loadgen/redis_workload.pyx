@@ -12,6 +12,7 @@ from fastkv._core.codes cimport Consistency, FRAME_HEADER_BYTES, Status
 from fastkv._core.cursor cimport store_u16, store_u64
 from fastkv._core.decimal cimport read_decimal, write_decimal
 from fastkv._core.loadgen.generator cimport Link, _Generator
+from fastkv._core.loadgen.histogram cimport Histogram
 from fastkv._core.loadgen.splitmix cimport splitmix64
 from fastkv._core.loadgen.workload cimport Workload
 
@@ -22,6 +23,7 @@ cdef enum:
     OVERHEAD_BYTES = 16               # upper bound of the RESP framing for a command name, a key or a value
     MAX_COMMANDS = 16
     PLACEHOLDER_BYTES = 12
+    RANDOM_BYTES = 99_999_999_999     # the limit of a placeholder for bytes instead of digits
     WAIT_BYTES = 28
 
 cdef const char* WAIT = b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n"
@@ -141,10 +143,15 @@ cdef class CommandWorkload(RedisWorkload):
         at = <uint8_t*>memchr(at, 0, end - at)
         while at != NULL:
             read_decimal(at + 1, PLACEHOLDER_BYTES - 1, &limit)
-            number = splitmix64(&self.random_state) % <uint64_t>limit if limit else self.sequence
-            for i in range(PLACEHOLDER_BYTES - 1, -1, -1):
-                at[i] = <uint8_t>(48 + number % 10)
-                number //= 10
+            if limit == RANDOM_BYTES:
+                store_u64(at, splitmix64(&self.random_state))
+                store_u64(at + <int>PLACEHOLDER_BYTES - 8, splitmix64(&self.random_state))
+            else:
+                number = splitmix64(&self.random_state) % <uint64_t>limit if limit else self.sequence
+                for i in range(PLACEHOLDER_BYTES - 1, -1, -1):
+                    at[i] = <uint8_t>(48 + number % 10)
+                    number //= 10
+            at += <int>PLACEHOLDER_BYTES
             at = <uint8_t*>memchr(at, 0, end - at)
 
 
@@ -244,8 +251,8 @@ cdef class RedisGenerator(_Generator):
         store_u64(link.head + 8, slot)
         self.handle_response(link, now_ns)
 
-    cdef dict result(self):
-        cdef dict result = _Generator.result(self)
+    cdef dict result(self, Histogram latencies):
+        cdef dict result = _Generator.result(self, latencies)
         result["errors"] = {ERROR_CODES[name]: count for name, count in result["errors"].items()}
         return result
 

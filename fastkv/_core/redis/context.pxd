@@ -90,6 +90,7 @@ cdef class Context:
     cdef bint read_only             # writes raise ReplyError
     cdef bint may_block             # False in a transaction or script, where blocking commands return immediately
     cdef bint no_touch              # the client has sent CLIENT NO-TOUCH ON
+    cdef bint spans_shards          # the client is served all shards, and takes a reply for that of the whole store
     cdef int access                 # the KeyAccess that `get` and `inspect` require; from the command's traits
     cdef Shared shared
     cdef bint counts_reads          # the command only reads, so `inspect` counts hits and misses

@@ -53,8 +53,8 @@ cdef class Engine:
     cdef bint has_stopped(self, const Position* position) except -1
     # Execute a LOCAL command, which may change the client's database, and leave only its RESP in `reply`.
     cdef bint execute_local(self, Client* client, Command command, Arguments arguments) except -1
-    # Prefetch the first keys of the next requests into the CPU's cache, or queue them if they are only on disk.
-    cdef int read_ahead(self, Position position, int count, bint from_disk) except -1
+    # Prefetch the first keys of the next requests into the CPU's cache.
+    cdef int prefetch(self, Position position) except -1
 
 
 cdef void start_position(Position* position, const uint8_t* data, Py_ssize_t nbytes) noexcept

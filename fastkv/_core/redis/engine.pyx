@@ -21,12 +21,12 @@ from fastkv._core.redis.leader.growth cimport GrowthLimiter
 from fastkv._core.redis.leader.pop_copies cimport PopCopies
 from fastkv._core.redis.encoding.reply cimport Reply
 from fastkv._core.redis.encoding.requests cimport (
-    Client, KEPT, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, SKIPPED, TRACKED, TRACKS_READS,
-    WOULD_BLOCK, borrow_arguments, encode_status, label_of, peek_argument, read_count, read_kind, skip_request,
+    ASSUMES_ONE_CLUSTER, Client, KEPT, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, SKIPPED,
+    SPANS_SHARDS, TRACKED, TRACKS_READS, WOULD_BLOCK, borrow_arguments, encode_status, label_of, peek_argument,
+    read_count, read_kind, skip_request,
 )
 from fastkv._core.redis.encoding.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.staging.workspace cimport DELETE_EXPIRED, Value, Workspace
-from fastkv._core.state.apply cimport READAHEAD_ENTRIES
 from fastkv._core.state.effects cimport write_footprint
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
@@ -58,6 +58,8 @@ cdef enum:
     TRACKED_KEY_WORK = 20
     EXACT_SLOW_US = 5000            # with a lower threshold for the slow log, every request reads the clock
     EARLY_STOP = 4                  # a client that resumes is stopped at this fraction of the limit
+
+cdef bytes NOT_CAUGHT_UP = b"NOTDONE this node has not caught up with its shard yet; retry, or use another node"
 
 commands.load()
 
@@ -170,6 +172,11 @@ cdef class Engine:
         self.reply.start = self.reply.length
         if is_stopped(self, &after):
             skip_request(&after.cursor, kind)
+        elif table.slots is not None and table.slots.is_partial and not table.slots.is_restored and (
+                after.client.flags & (ASSUMES_ONE_CLUSTER | MAY_BLOCK) == ASSUMES_ONE_CLUSTER):
+            skip_request(&after.cursor, kind)       # its reply could be MOVED, or cover only this shard
+            self.reply.limit_bytes, status = PY_SSIZE_T_MAX, Status.MOVED
+            self.reply.error(NOT_CAUGHT_UP)
         else:
             self.set_client(&after.client)
             if after.client.flags & TRACKED:
@@ -182,9 +189,7 @@ cdef class Engine:
                 self.workspace.rollback_request()
                 self.copies.rollback_request()
                 self.reply.length, self.context.called = start, None
-                if isinstance(cause, WouldBlock):
-                    position.fetches += 1
-                    self.read_ahead(position[0], READAHEAD_ENTRIES, True)
+                position.fetches += isinstance(cause, WouldBlock)
                 raise
             finally:
                 table.blocking, self.context.footprint = blocking, None
@@ -195,6 +200,8 @@ cdef class Engine:
                 return False
             if self.context.blocked is not None:
                 status, after.client_bytes = WOULD_BLOCK, self.client_limit_bytes
+            elif status == Status.MOVED and after.client.flags & SPANS_SHARDS:
+                after.client_bytes = self.client_limit_bytes
         store_u32(self.reply.data + start, <uint32_t>(self.reply.length - start - REPLY_HEADER_BYTES))
         self.reply.data[start + 4] = encode_status(status) if status else 0
         position[0] = Position(
@@ -218,6 +225,7 @@ cdef class Engine:
         cdef Key grants = Key(client.grants, client.grants_len)
         c.db, c.may_block, c.blocked = client.db, client.flags & (MAY_BLOCK | RESUMES) != 0, None
         self.reply.protocol, c.no_touch = client.protocol, client.flags & NO_TOUCH
+        c.spans_shards = client.flags & SPANS_SHARDS
         if not grants.nbytes:
             c.grants = None
         elif (named := look_up_grants(grants.at, grants.nbytes, self.workspace.table.auth)) is not None:
@@ -363,14 +371,14 @@ cdef class Engine:
                 missing.clear()
         return not missing or not workspace.table.history.may_have_changed(missing)
 
-    cdef int read_ahead(self, Position position, int count, bint from_disk) except -1:
+    cdef int prefetch(self, Position position) except -1:
         cdef Keyspace table = self.workspace.table
         cdef uint32_t[PREFETCH_BATCH] hashes
         cdef Key[PREFETCH_BATCH] arguments
         cdef uint32_t nbytes = 0
         cdef const uint8_t* argument
         cdef bint new_client = False
-        cdef int kind, found = 0
+        cdef int kind, found = 0, count = PREFETCH_BATCH
         cdef Key key
         while count and cursor_left(&position.cursor):
             count -= 1
@@ -378,11 +386,8 @@ cdef class Engine:
             argument = peek_argument(position.cursor, &nbytes) if kind == RECORD_COMMAND else NULL
             if argument != NULL and 0 < nbytes <= MAX_KEY_BYTES:
                 key = table.internal(position.client.db, argument, nbytes)
-                if from_disk:
-                    table.queue_if_cold(key.at, key.nbytes)
-                elif found < PREFETCH_BATCH:
-                    arguments[found], hashes[found] = Key(argument, nbytes), hash_key(key.at, key.nbytes)
-                    found += 1
+                arguments[found], hashes[found] = Key(argument, nbytes), hash_key(key.at, key.nbytes)
+                found += 1
             skip_request(&position.cursor, kind)
         if found > 1:
             prefetch_keys(self.workspace, hashes, found)

@@ -23,7 +23,7 @@ from fastkv._core.state.state_hash cimport HashPoints
 
 cdef enum:
     SHORT_BATCH_BYTES = 2048        # to check a longer batch would cost more than a fiber
-    READAHEAD_ENTRIES = 1024              # entries whose cold records are fetched together
+    EXAMINED_ENTRY_BYTES = 256 << 10      # a larger entry has enough keys for a fetch of its own
     MAX_PAYLOAD_BYTES_PER_CALL = 1 << 20  # `apply` returns early after this much, so that results are delivered
 
 
@@ -38,6 +38,7 @@ cdef class Table(Keyspace):
     cdef object store_leased
     cdef object store_measure
     cdef size_t cache_bytes
+    cdef size_t small_cache_bytes         # the cache grows beyond this only to CACHE_SHARE of the live bytes
     cdef TreePosition warm_position       # next key of the flushed memtable to copy into the cache
     cdef bint is_stored                   # whether the frozen memtable is in the store
     cdef readonly EffectsReader effects   # applies ENTRY_EFFECTS, and keeps their replies and messages
@@ -49,7 +50,7 @@ cdef class Table(Keyspace):
     # Return the internal key of an entry that is a single-key command. Otherwise `at` is NULL.
     cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil
     cdef int prefetch_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1
-    cdef int queue_cold_keys(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1
+    cdef int queue_entry_reads(self, const uint8_t* entry) except -1
     cdef int apply_entry(
         self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes, uint64_t index, Result* result,
     ) except -1

@@ -33,7 +33,7 @@ from fastkv._core.state.capacity.recency cimport Recency
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.changes.deleted_ranges cimport DeletedRanges
 from fastkv._core.state.changes.history cimport Cause, History
-from fastkv._core.state.effects cimport EffectsReader, has_few_effects
+from fastkv._core.state.effects cimport EffectsReader, has_few_effects, queue_effect_reads
 from fastkv._core.state.field_timers cimport timer_deadline, timers_from
 from fastkv._core.state.idempotency cimport IdempotencyKeys, KEY_REUSED, KEY_SEEN, KeyLookup
 from fastkv._core.state.keyspace cimport KeyState, Keyspace, LOGINS_KEY
@@ -50,7 +50,7 @@ from fastkv._core.state.shards.shard_state cimport COPY_HEADER_BYTES
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
 from fastkv._core.state.store.store_lookup cimport StoreLookup
 from fastkv._core.state.string_editor cimport StringEditor
-from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage
+from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage, queue_txn_reads
 from fastkv._core.state.views.read_view cimport TableView
 
 from contextlib import closing
@@ -71,6 +71,7 @@ cdef uint64_t LEASE_ID_BLOCK = REVISION_BLOCK
 cdef uint64_t SHORTEST_JUMP = PROMOTION_STEP
 cdef uint64_t TIMED_PROMOTIONS_VERSION = TIMED_PROMOTIONS_MIN_VERSION
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
+cdef size_t CACHE_SHARE = 10              # the cache of a large store is this fraction of the live bytes
 cdef tuple LOGIN_GROUPS = (b"", *[bytes([group]) for group in range(256)])
 
 SLICE_WORK = 16 << 20
@@ -114,6 +115,10 @@ cdef bint refuse_client_key(Table table, const Command* command, Result* result)
     return True
 
 
+cdef void size_cache(Table table) noexcept:
+    table.cache.allow(max(table.small_cache_bytes, <size_t>table.usage.used(PRIVATE_DB) // CACHE_SHARE))
+
+
 cdef class Table(Keyspace):
     """The complete replicated state, layered over a store.
 
@@ -128,12 +133,13 @@ cdef class Table(Keyspace):
     def __init__(
         self, store_get, uint64_t revision=0, uint64_t key_count=0, uint64_t state_hash=0, system_records=(), *,
         store_view=EmptyView, store_leased=tuple, store_peek=None, store_is_warm=None, store_measure=None,
-        size_t cache_bytes=0, Py_ssize_t slice_work=SLICE_WORK,
+        size_t cache_bytes=0, size_t small_cache_bytes=0, Py_ssize_t slice_work=SLICE_WORK,
     ):
         self.store_get, self.store_view, self.store_leased = store_get, store_view, store_leased
         self.store_peek, self.store_is_warm = store_peek or store_get, store_is_warm
         self.store_lookup = store_get if isinstance(store_get, StoreLookup) else None
         self.cache_bytes, self.slice_work, self.max_prev_bytes = cache_bytes, slice_work, MAX_BYTES_PER_ENTRY
+        self.small_cache_bytes = small_cache_bytes or cache_bytes
         self.set_limits(RequestLimits(), is_agreed=False, version=0)
         self.blocking = True
         self.fetch_queue = []
@@ -172,6 +178,7 @@ cdef class Table(Keyspace):
         if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
         self.load_usage()
+        size_cache(self)
         self.logins = {}
         for group in LOGIN_GROUPS if self.key_counts.counts[<int>PRIVATE_DB] else ():
             if (logins := self.store_get(LOGINS_KEY + group)) is not None:
@@ -273,8 +280,7 @@ cdef class Table(Keyspace):
         `first_index` is the log index of entry `start`. Returns the position after the last entry applied. That is less
         than `stop` if the payloads exceed MAX_PAYLOAD_BYTES_PER_CALL, or once it has done `slice_work`.
 
-        Unless `blocking`, it also stops at an entry that needs a record from disk. `fetch_queue` then contains that key
-        and the cold keys of the following entries.
+        Unless `blocking`, it also stops at an entry that needs a record from disk, and adds that to `fetch_queue`.
 
         In a fiber, an entry pauses after each slice of its own, and is the last of the call.
 
@@ -311,8 +317,7 @@ cdef class Table(Keyspace):
                 if payload_bytes >= MAX_PAYLOAD_BYTES_PER_CALL or self.work >= work_limit or self.pauses != pauses:
                     return i + 1
         except WouldBlock as blocked:
-            self.fetch_queue.append(blocked.args[0])       # readahead skips transactions, so queue this explicitly
-            self.queue_cold_keys(batch, i, min(stop, i + READAHEAD_ENTRIES))
+            self.fetch_queue.append(blocked.args[0])
             return i
         finally:
             self.blocking = True
@@ -344,14 +349,49 @@ cdef class Table(Keyspace):
             key = peek_key(body, load_u32(entry), &key_len)
         return Key(NULL, 0) if key == NULL else self.internal(body[3], key, key_len)
 
-    cdef int queue_cold_keys(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
-        """Queue the cold keys of these entries for fetching. Transactions queue theirs when they are applied."""
-        cdef Key key
+    def queue_reads(self, EntryBatch batch not None, Py_ssize_t start, Py_ssize_t max_queued):
+        """Add the cold records of the entries from `start` on to `fetch_queue`, until that has `max_queued` items.
+
+        Returns the position after the last entry examined. The entries need not be committed.
+        """
+        cdef bint blocking = self.blocking
         cdef Py_ssize_t i
-        for i in range(start, stop):
-            key = self.key_of_entry(<const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i])
-            if key.at != NULL:
-                self.queue_if_cold(key.at, key.nbytes)
+        if not 0 <= start <= batch.count:
+            raise IndexError(f"entry {start} is out of range for a batch of {batch.count}")
+        batch.index_entries()
+        self.blocking = False
+        try:
+            for i in range(start, batch.count):
+                if len(self.fetch_queue) >= max_queued:
+                    return i
+                self.queue_entry_reads(<const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i])
+        finally:
+            self.blocking = blocking
+        return batch.count
+
+    cdef int queue_entry_reads(self, const uint8_t* entry) except -1:
+        cdef const uint8_t* body = entry + ENTRY_HEADER_BYTES
+        cdef Py_ssize_t nbytes = load_u32(entry)
+        cdef const Operation* operation
+        cdef TxnUsage usage = new_usage()
+        cdef int kind = entry[4]
+        cdef Command command
+        cdef User user
+        cdef Key key
+        if kind == Kind.ENTRY_COPY and is_valid_copy(body, nbytes):
+            return self.queue_entry_reads(body + COPY_HEADER_BYTES)
+        if kind == Kind.ENTRY_EFFECTS:
+            return queue_effect_reads(self, body, nbytes) if nbytes <= EXAMINED_ENTRY_BYTES else 0
+        if kind == Kind.ENTRY_AS_USER:
+            kind = unwrap(&body, &nbytes, &user)
+        operation = operation_by_kind(kind) if kind >= 0 else NULL
+        if operation == NULL or parse_command(operation, body, nbytes, NO_VALUE_LIMIT, &command) != Status.OK:
+            return 0
+        if has_key(operation):
+            key = self.internal(command.db, command.key, command.key_len)
+            self.queue_if_cold(key.at, key.nbytes)
+        elif operation.argument == Argument.STEPS and nbytes <= EXAMINED_ENTRY_BYTES:
+            queue_txn_reads(self, &command, &usage)
         return 0
 
     cdef int prefetch_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
@@ -731,6 +771,7 @@ cdef class Table(Keyspace):
         if self.flushing is None or self.is_stored:
             raise AssertionError("no checkpoint is in progress")
         self.is_stored, self.warm_position = True, self.flushing.first()
+        size_cache(self)
         if not self.cache.max_slabs:
             self.flushing = None
 

@@ -64,6 +64,8 @@ cdef class EffectsReader:
 
 # Decode the next effect. Return False if it is invalid.
 cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil
+# Queue the cold records that the body of an ENTRY_EFFECTS changes.
+cdef int queue_effect_reads(Keyspace keys, const uint8_t* body, Py_ssize_t nbytes) except -1
 # Append an effect without its data. The caller appends the data, and then calls `end_effect` with the returned offset.
 cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1
 cdef void end_effect(WriteBuffer out, Py_ssize_t offset) noexcept

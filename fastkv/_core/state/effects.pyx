@@ -105,6 +105,16 @@ cdef bint has_few_effects(const uint8_t* body, Py_ssize_t nbytes) noexcept:
     return count <= FEW_EFFECTS
 
 
+cdef int queue_effect_reads(Keyspace keys, const uint8_t* body, Py_ssize_t nbytes) except -1:
+    cdef Cursor cursor
+    cdef Effect effect
+    if open_effects(body, nbytes, &cursor):
+        while read_effect(&cursor, &effect):
+            if effect.kind < EFFECT_EVENT:
+                keys.queue_if_cold(effect.key.at, effect.key.nbytes)
+    return 0
+
+
 cdef inline bint follows(uint64_t revision, uint64_t expected) noexcept:
     return expected == revision or at_least(0) <= expected <= at_least(revision)
 

@@ -20,6 +20,7 @@ from fastkv._core.state.changes.history cimport Cause, Event, History
 from fastkv._core.state.leases cimport Lease, Leases
 from fastkv._core.state.memory.memtable cimport Memtable, Record, Slot
 from fastkv._core.state.memory.record_cache cimport RecordCache
+from fastkv._core.state.old_records cimport add_old_record
 from fastkv._core.state.result cimport Result
 from fastkv._core.state.shards.slots cimport Slots
 from fastkv._core.state.store.store_lookup cimport StoreLookup, VERIFIED_BYTES
@@ -41,6 +42,7 @@ cdef class Keyspace:
     cdef Memtable active             # receives all writes
     cdef Memtable flushing           # frozen while it is written to the store and then the cache; else None
     cdef RecordCache cache           # records from the store; may be outdated for keys in a memtable
+    cdef public WriteBuffer old_records     # unless None, it receives them; see old_records.pxd
     cdef object store_get
     cdef object store_peek           # like `store_get`, but may raise WouldBlock
     cdef object store_is_warm        # returns whether a Span is in memory; None if it always is
@@ -120,6 +122,14 @@ cdef class Keyspace:
                 self.leases.detach(key.at, key.nbytes)
             if lease:
                 self.leases.attach(key.at, key.nbytes, lease)
+        return 0
+
+    # Give a key that is about to change a slot in the active memtable, unless it has one.
+    cdef inline int require_slot(self, Key key, KeyState* old) except -1:
+        if old.slot == NULL:
+            if self.old_records is not None:
+                add_old_record(self.old_records, key, old.record, old.nbytes)
+            old.slot = self.active.add_slot(key.at, key.nbytes)
         return 0
 
     cdef int pause(self) except -1

@@ -1,6 +1,7 @@
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from fastkv._core.buffer import WriteBuffer
 from fastkv._core.fiber import Fiber
 from fastkv._core.limits import RequestLimits
 from fastkv._core.state.auth_state import AuthState
@@ -22,6 +23,7 @@ class Keyspace:
     revision: int
     key_count: int
     has_garbage: bool
+    old_records: WriteBuffer | None
     read_keys: KeyCounter | None
     written_keys: KeyCounter | None
     work: int
@@ -52,6 +54,7 @@ class Keyspace:
     @property
     def user_key_count(self) -> int: ...
     def get(self, key: bytes) -> bytes | None: ...
+    def has_latest_store(self) -> bool: ...
     def take_fetch_queue(self) -> list[bytes | Span]: ...
 
 def scan_span(start: bytes, end: bytes, limit: int, limit_bytes: int, reverse: bool, keys_only: bool) -> Span: ...

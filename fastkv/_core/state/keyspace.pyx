@@ -469,8 +469,7 @@ cdef class Keyspace:
         self.data_hash -= old.digest
         self.count_key(key, key_len, -1)
         self.usage.add(key, key_len, old.record, old.nbytes, -1)
-        if old.slot == NULL:
-            old.slot = self.active.add_slot(key, key_len)
+        self.require_slot(Key(key, key_len), old)
         self.write_tombstone(old.slot, self.revision + 1, kept_revision(self, omitted))
         if old_lease:                        # do this last: `key` may point into the entry that `detach` frees
             self.leases.detach(key, key_len)
@@ -511,8 +510,7 @@ cdef class Keyspace:
         cdef Py_ssize_t copied_bytes = <Py_ssize_t>RECORD_HEADER_BYTES if is_collection(key_type) else nbytes
         history_copy = self.history.add(
             Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, prev_bytes, copied_bytes, omitted)
-        if old.slot == NULL:
-            old.slot = self.active.add_slot(key.at, key.nbytes)
+        self.require_slot(key, old)
         record = self.active.put(
             old.slot, room_for(old.slot, nbytes, HEAD_ROOM_BYTES) if key_type else nbytes, False,
             kept_revision(self, omitted))
@@ -554,8 +552,7 @@ cdef class Keyspace:
             self.load_quotas(value, value_len)
         elif key.at[2] != b"p" and key.nbytes <= len(LOGINS_KEY) + 1 and key_bytes(key).startswith(LOGINS_KEY):
             self.logins[key_bytes(key)[len(LOGINS_KEY):]] = key_bytes(Key(value, value_len)) if value != NULL else b""
-        if old.slot == NULL:
-            old.slot = self.active.add_slot(key.at, key.nbytes)
+        self.require_slot(key, old)
         if value == NULL:
             record = self.active.put(old.slot, RECORD_HEADER_BYTES, True, self.frozen_revision)
         else:
@@ -577,6 +574,10 @@ cdef class Keyspace:
         return self.recency.follow(self.quotas)
 
     # -- ranges and rollback -------------------------------------------------------------------------------------------
+
+    def has_latest_store(self):
+        """Return whether the memtables hide every change that the store has received since this state."""
+        return True
 
     cdef TableView open_now(self):
         cdef TableView view = TableView(

@@ -88,6 +88,7 @@ cdef class Leases:
     cdef readonly uint64_t digest   # contribution of the leases and the time to the state hash
     cdef WriteBuffer dropped        # IDs of checkpointed leases that have since been removed
     cdef bint time_changed          # changed since the last checkpoint
+    cdef public bint keys_changed   # whether any key was attached or detached since then
     cdef Py_ssize_t[256] db_counts  # `expiring_key_count` by database
     cdef Heap lease_heap            # separate, so that a grace period finds the overdue leases without visiting keys
 

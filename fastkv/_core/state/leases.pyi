@@ -10,6 +10,7 @@ def stored_offset_ms(record: bytes | None) -> int: ...
 
 class Leases:
     expiring_key_count: int
+    keys_changed: bool
     count: int
     pausable_count: int
     time_ms: int

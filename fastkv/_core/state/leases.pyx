@@ -271,6 +271,7 @@ cdef class Leases:
         entry.chained = self.key_table[bucket_of_hash(hash, self.key_buckets)]
         self.key_table[bucket_of_hash(hash, self.key_buckets)] = entry
         self.expiring_key_count += 1
+        self.keys_changed = True
         self.db_counts[db_of(key, key_len)] += 1
         return 0
 
@@ -311,6 +312,7 @@ cdef class Leases:
             link = &link[0].chained
         link[0] = entry.chained
         self.expiring_key_count -= 1
+        self.keys_changed = True
         self.db_counts[db_of(key, key_len)] -= 1
         free(entry)
 
@@ -588,6 +590,7 @@ cdef class Leases:
         cdef uint64_t lease
         for key, lease in pairs:
             self.attach(<const uint8_t*><const char*>key, len(key), lease)
+        self.keys_changed = False
 
 
 cdef int reserve_key_buckets(Leases leases, size_t count) except -1:

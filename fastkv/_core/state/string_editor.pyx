@@ -75,8 +75,7 @@ cdef void overwrite(uint8_t* value, Py_ssize_t length, Key patch, uint8_t* diffe
 
 cdef Record* make_editable(Keyspace keys, Key key, KeyState* old, Py_ssize_t nbytes) except NULL:
     """Return the key's record in the active memtable, padded to `nbytes`, and not shared with a view."""
-    if old.slot == NULL:
-        old.slot = keys.active.add_slot(key.at, key.nbytes)
+    keys.require_slot(key, old)
     cdef Record* record = old.slot.newest
     cdef bint needs_room = nbytes > old.nbytes and (record == NULL or record.capacity < nbytes)
     record = keys.active.put(old.slot, nbytes + nbytes // GROWTH_SHARE * needs_room, False, keys.newest_view)

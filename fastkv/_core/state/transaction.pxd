@@ -26,6 +26,8 @@ cdef struct TxnUsage:
 # Execute a transaction that `txn_codec` has validated, and return whether it changed anything. The payload is written
 # to `out`, and `result` points to it.
 cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* result) except -1
+# Queue all cold keys and ranges in both branches of a transaction, so that they are fetched together.
+cdef int queue_txn_reads(Keyspace keys, const Command* txn, TxnUsage* usage) except -1
 # Apply a DELETE_RANGE command. Return OK, or TOO_MANY_KEYS without changing anything.
 cdef int delete_range(Keyspace keys, const Command* command, TxnUsage* usage) except -1
 

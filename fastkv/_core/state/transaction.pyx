@@ -151,7 +151,6 @@ cdef inline bint exceeds_duration(Keyspace keys, const TxnUsage* usage, int64_t 
 
 
 cdef int queue_txn_reads(Keyspace keys, const Command* txn, TxnUsage* usage) except -1:
-    """Queue all cold keys and ranges in both branches of a transaction, so that they are fetched together."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
     cdef Compare compare

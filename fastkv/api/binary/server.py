@@ -22,7 +22,9 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import negotiate_version
 from fastkv.api.binary.http_requests import HttpRequests, is_http
 from fastkv.api.binary.range_deletions import RangeDeletions
+from fastkv.api.binary.redis_parts import RedisParts
 from fastkv.api.binary.trial_requests import TrialRequests
+from fastkv.api.binary.unnamed_shard import UnnamedShard
 from fastkv.api.binary.watches import BinaryWatches
 from fastkv.api.http import HttpServer
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
@@ -36,7 +38,7 @@ from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.peers import Peers
 from fastkv.service.access.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
 from fastkv.service.access.principal import UNRESTRICTED, Caller
-from fastkv.service.cross_shard.identity import VOUCHED, Identity
+from fastkv.service.cross_shard.identity import VOLUNTARY, VOUCHED, Identity
 from fastkv.service.node_service import NodeService
 from fastkv.storage.directory import DataDirectory
 from fastkv.wire.client import (
@@ -53,6 +55,8 @@ from fastkv.wire.client import (
     encode_hello_reply,
 )
 from fastkv.wire.introduction import JUST_REMOVED
+from fastkv.wire.shard_scope import ADMIN_SCOPES, Scope
+from fastkv.wire.shards import Ask
 
 log = logging.getLogger(__name__)
 
@@ -119,7 +123,9 @@ class BinaryServer:
             config.cluster.name, service.encoded, service.cross_shard, service.peers.spawn
         )
         self._http_requests = HttpRequests(http, ingress.request_wake)
+        self._redis_parts = RedisParts(redis, service.peers.spawn)
         self.trial_requests = TrialRequests(service.trial)
+        self._unnamed_shard = UnnamedShard(service.local_shard)
         self._identities: dict[BinaryConnection, Identity] = {}
         """Of the clients for which this node acts on other shards too; see `range_deletions`."""
         self.peer_frame = on_peer_frame
@@ -164,6 +170,7 @@ class BinaryServer:
         self.stop_accepting()
         self._range_deletions.close()
         self._http_requests.close()
+        self._redis_parts.close()
         for connection in list(self.connections):
             connection.send_goodbye()
         if self._server is not None:
@@ -214,10 +221,12 @@ class BinaryServer:
         self._limit.remove(connection)
         self._disks.pop(connection, None)
         self._identities.pop(connection, None)
+        self._unnamed_shard.on_disconnect(connection)
         self.trial_requests.on_disconnect(connection)
         self._backups.on_disconnect(connection)
         self._watches.on_disconnect(connection)
         self._http_requests.on_disconnect(connection)
+        self._service.guest_commands.on_disconnect(connection)
         self._cancel_hello_timer(connection)
 
     def resp_detected(self, connection: BinaryConnection, received: bytes) -> None:
@@ -278,6 +287,9 @@ class BinaryServer:
 
             operator = partial(is_operator, connection.get_extra_info)
             credentials = hello.credentials.decode(errors="replace")
+            if credentials.startswith(f"{VOLUNTARY}Plain "):
+                self._service.authenticator.log_in(credentials.removeprefix(VOLUNTARY), on_result)
+                return
             if credentials.startswith(VOUCHED) and self._is_other_shard(connection):
                 credentials, certificate_name = "", credentials.removeprefix(VOUCHED)
             self._service.authenticate(credentials, certificate_name, on_result, is_operator=operator)
@@ -303,6 +315,7 @@ class BinaryServer:
             return
         if not hello.cluster or hello.id == PINNED_CLIENT_ID:
             self._identities[connection] = Identity(caller, hello.credentials if caller.name else b"")
+        self._unnamed_shard.on_hello(connection, hello)
         self._accept_hello(connection, request_id, hello, version, caller)
         self.trial_requests.on_hello(connection, hello.id)
 
@@ -396,6 +409,8 @@ class BinaryServer:
             def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
                 if status in (Status.COMPACTED, Status.FUTURE_REVISION):
                     payload = revision.to_bytes(8, "little")
+                elif flags & FrameFlag.ONE_SHARD and (refusal := self._unnamed_shard.refusal(connection, "SCAN")):
+                    status, flags, payload = Status.SHARDED, 0, refusal.encode()
                 payload = payload or status_message(status)
                 self._reply(connection, request_id, opcode, status, payload, received_us, flags & FrameFlag.ONE_SHARD)
 
@@ -410,7 +425,13 @@ class BinaryServer:
             self._admin(connection, request_id, body)
         elif opcode == Opcode.SHARD:
             reply = partial(self._reply, connection, request_id, opcode, received_us=received_us)
-            self._service.shards.handle_request(connection.caller, body, reply)
+            if body[:1] == bytes([Ask.REDIS_BATCH]):
+                reply = partial(self._reply_now, connection, request_id, received_us)
+                self._service.guest_commands.handle_request(connection, connection.caller, body, reply)
+            elif body[:1] == bytes([Ask.REDIS_COMMAND]):
+                self._redis_parts.handle_request(connection, body[1:], db, reply)
+            else:
+                self._service.shards.handle_request(connection.caller, body, reply)
         elif opcode == Opcode.LOG:
             self._log(connection, request_id, body)
         elif opcode == Opcode.BACKUP:
@@ -448,6 +469,10 @@ class BinaryServer:
             request = None
         if not isinstance(request, dict):
             deliver(Status.INVALID_REQUEST, {"error": "invalid ADMIN body: expected a JSON object"})
+        elif ADMIN_SCOPES.get(action := str(request.get("do"))) is Scope.NAMED and (
+            refusal := self._unnamed_shard.refusal(connection, f"ADMIN {action}")
+        ):
+            deliver(Status.SHARDED, {"error": refusal})
         elif request.get("do") not in LARGE_REPORTS:
             self._service.admin(connection.caller, request, deliver)
         elif not self._service.work.submit(request["do"], report):
@@ -483,6 +508,9 @@ class BinaryServer:
         def deliver(status: int, response: bytes) -> None:
             self._reply(connection, request_id, Opcode.BACKUP, status, response, received_us)
 
+        if refusal := self._unnamed_shard.refusal(connection, "BACKUP"):
+            deliver(Status.SHARDED, refusal.encode())
+            return
         try:
             self._backups.handle_request(connection, body, deliver)
         except ValueError as error:
@@ -502,6 +530,14 @@ class BinaryServer:
     ) -> None:
         connection.reply(request_id, opcode, status, flags, body, received_us)
         self._ingress.request_wake()
+
+    def _reply_now(
+        self, connection: BinaryConnection, request_id: int, received_us: int, status: int, body: bytes
+    ) -> None:
+        """Respond to a SHARD request without a further iteration of the node."""
+        connection.reply(request_id, Opcode.SHARD, status, 0, body, received_us)
+        if self._outbox.flush():
+            self._ingress.request_wake()
 
     def _is_linked(self, hello: Hello) -> bool:
         """Return whether the same node, with the same data directory, is already connected."""

@@ -1,8 +1,7 @@
 """Counts the binary protocol's clients and requests for the report before the first split."""
 
-from fastkv._core.codes import Kind, Opcode
+from fastkv._core.codes import Opcode
 from fastkv._core.frontend.binary_connection import BinaryConnection
-from fastkv._core.log.command import decode_command
 from fastkv.net.peer_address import format_address
 from fastkv.service.shards.trial import Finding, Trial, describe_client
 from fastkv.wire.client import PINNED_CLIENT_ID, RESERVE_CLIENT_ID, ROUTING_CLIENT_ID, decode_scan_request
@@ -46,13 +45,10 @@ class TrialRequests:
 
 
 def _classify(opcode: int, body: bytes) -> tuple[Finding, bytes, bytes | None] | None:
-    if opcode == Opcode.SCAN and not (scan := decode_scan_request(body)).cursor:
-        return Finding.SCAN if scan.revision is None else Finding.SCAN_AT_REVISION, scan.start, scan.end
+    if opcode == Opcode.SCAN and not (scan := decode_scan_request(body)).cursor and scan.revision is not None:
+        return Finding.SCAN_AT_REVISION, scan.start, scan.end
     if opcode == Opcode.WATCH and not isinstance(watch := decode_watch(body), int):
         return Finding.WATCH, watch.start, watch.end
-    if opcode == Opcode.DELETE_RANGE:
-        command = decode_command(Kind.ENTRY_DELETE_RANGE, body)
-        return Finding.DELETION, command.key, command.value
     return None
 
 

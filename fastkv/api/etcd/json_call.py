@@ -1,6 +1,7 @@
 """A call of the JSON gateway: one HTTP request, whose body has the request messages, or one WebSocket."""
 
 import asyncio
+import io
 from collections import deque
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
@@ -63,7 +64,7 @@ class JsonCall(Call):
         self._message_bytes = self._parsed_bytes = 0
         self._pieces: Iterator[bytes] | None = None
         """The remaining JSON of the first message."""
-        self._text = bytearray()
+        self._text = io.BytesIO()
         """Its JSON so far, as far as that is not sent."""
         self._status: errors.Error | None = None
         self._is_scheduled = False
@@ -81,7 +82,7 @@ class JsonCall(Call):
     @property
     def memory_bytes(self) -> int:
         """The memory of its unsent responses and of its handler."""
-        return 2 * REQUEST_BYTES + self._message_bytes + len(self._text) + state_bytes(self)
+        return 2 * REQUEST_BYTES + self._message_bytes + self._text.tell() + state_bytes(self)
 
     def finish_now(self) -> None:
         """End a call that may wait indefinitely, because the client has half-closed or the node is stopping."""
@@ -127,6 +128,8 @@ class JsonCall(Call):
                 continue
             encoded = message.SerializeToString()
             del message
+            if len(encoded) > SLICE_BYTES:
+                yield
             if len(encoded) > self.endpoint.message_limit_bytes:
                 self.finish(*errors.REQUEST_TOO_LARGE)
                 return
@@ -222,8 +225,8 @@ class JsonCall(Call):
             self._parsed_bytes, self._messages[0] = len(self._messages[0]), b""
         text = self._text
         for piece in self._pieces:
-            text += piece
-            if len(text) > limit_bytes or is_over():
+            text.write(piece)
+            if text.tell() > limit_bytes or is_over():
                 return False
         self._pieces = None
         self._messages.popleft()
@@ -231,8 +234,8 @@ class JsonCall(Call):
         return True
 
     def _take_text(self) -> bytes:
-        text, self._text = self._text, bytearray()
-        return bytes(text)
+        text, self._text = self._text, io.BytesIO()
+        return text.getvalue()
 
     def _send(self, data: bytes) -> None:
         """Send one chunk, and continue when the connection is ready for more."""
@@ -257,11 +260,14 @@ class JsonCall(Call):
         """Send each message as exactly one chunk, on which clients rely."""
         sent_bytes = 0
         while self._messages and sent_bytes < SLICE_BYTES:
+            if self._pieces is None:
+                self._text.write(b'{"result":')
             if not self._convert(float("inf")):
                 self._schedule()
                 return
-            sent_bytes += len(self._text)
-            self._send(b'{"result":%b}\n' % self._take_text())
+            self._text.write(b"}\n")
+            sent_bytes += self._text.tell()
+            self._send(self._take_text())
         if self._messages:
             return
         request, status = self._request, self._status

@@ -16,21 +16,18 @@ import orjson
 from google.protobuf.descriptor import FieldDescriptor as Field
 
 from fastkv._core.log.txn_codec import MAX_LEVELS
+from fastkv.api.json_reader import LARGE, TOO_DEEP, WINDOW_BYTES, JsonReader, decode_base64, join_parts
+from fastkv.wire.requests import Incremental
 
 ITEM_BYTES = 128
 """The memory of a decoded object or of an item of an array, besides its strings."""
-WINDOW_CHARS = 2048
-"""An object or array of up to this size is parsed in one step."""
 MAX_DEPTH = 2 * (MAX_LEVELS + 1)
 """Of messages. A Txn that has one level too many gets the same error as over gRPC."""
 PIECE_BYTES = 3 << 16
 """Of a long value. As a multiple of three, it needs no padding in Base64."""
 
-_LARGE = object()
-_TOO_DEEP = "the body is nested too deeply"
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _SHORT_NUMBER = re.compile(r"[-.0-9]{1,40}([eE][-+]?[0-9]{1,2})?")
-_NOT_SPACE = re.compile(r"[^ \t\r\n]")
 _URL_SAFE = bytes.maketrans(b"-_", b"+/")
 
 
@@ -46,67 +43,14 @@ _DECODER = json.JSONDecoder(parse_int=lambda text: int(text[:22]), parse_float=_
 """No field accepts a longer integer, and converting a body full of them takes a second."""
 
 
-class _Reader:
-    """Walks through a JSON text. Only a small object or array is parsed in one step, so a large one never exists."""
-
-    def __init__(self, text: str) -> None:
-        self._text = text
-        self.position = 0
-
-    def peek(self) -> str:
-        """Skip white space, and return the next character; empty at the end."""
-        found = _NOT_SPACE.search(self._text, self.position)
-        self.position = found.start() if found else len(self._text)
-        return found[0] if found else ""
-
-    def read_small(self) -> Any:
-        """Return the next value, or _LARGE if it is an object or array that must be read in parts."""
-        if self.peek() not in ("{", "["):
-            value, self.position = _DECODER.raw_decode(self._text, self.position)
-            return value
-        try:
-            value, length = _DECODER.raw_decode(self._text[self.position : self.position + WINDOW_CHARS])
-        except json.JSONDecodeError:        # if it is invalid, reading its parts finds out where
-            return _LARGE
-        except RecursionError:
-            raise ValueError(_TOO_DEEP) from None
-        self.position += length
-        return value
-
-    def parts(self) -> Iterator[str]:
-        """Enter an object or array. Yield the name of each field, or "" for each item; the caller reads the value."""
-        closer = "}" if self._take("{[") == "{" else "]"
-        if self.peek() == closer:
-            self.position += 1
-            return
-        while True:
-            yield self._read_name() if closer == "}" else ""
-            if self._take("," + closer) == closer:
-                return
-
-    def _read_name(self) -> str:
-        if self.peek() != '"':
-            raise ValueError(f"expected the name of a field at character {self.position}")
-        name: str = self.read_small()
-        self._take(":")
-        return name
-
-    def _take(self, expected: str) -> str:
-        found = self.peek()
-        if not found or found not in expected:
-            raise ValueError(f"expected {' or '.join(map(repr, expected))} at character {self.position}")
-        self.position += 1
-        return found
-
-
 def read_messages(body: bytes, new_message: Callable[[], Any], memory_bytes: int) -> Iterator[Any]:
     """Yield the message for each JSON document in a body, and None after each step. Raise ValueError if invalid.
 
     `memory_bytes` is what one message may use. As in etcd, unknown fields are ignored.
     """
-    reader = _Reader(body.decode())
+    reader = JsonReader(body, lambda text: _DECODER.decode(text.decode()))
     max_items = memory_bytes // ITEM_BYTES
-    step_end = WINDOW_CHARS
+    step_end = WINDOW_BYTES
     while reader.peek():
         message = new_message()
         for count, _ in enumerate(_read_message(reader, message, 0), start=1):
@@ -116,14 +60,14 @@ def read_messages(body: bytes, new_message: Callable[[], Any], memory_bytes: int
                     "limits.request_memory_bytes; split the request"
                 )
             if reader.position >= step_end:
-                step_end = reader.position + WINDOW_CHARS
+                step_end = reader.position + WINDOW_BYTES
                 yield None
         yield message
 
 
-def _read_message(reader: _Reader, message: Any, depth: int) -> Iterator[None]:
+def _read_message(reader: JsonReader, message: Any, depth: int) -> Iterator[None]:
     document = reader.read_small()
-    if document is not _LARGE or reader.peek() != "{" or depth > MAX_DEPTH:
+    if document is not LARGE or reader.peek() != b"{" or depth > MAX_DEPTH:
         yield from _fill_message(message, document, depth)
         return
     fields = _fields_by_name(message.DESCRIPTOR)
@@ -135,9 +79,9 @@ def _read_message(reader: _Reader, message: Any, depth: int) -> Iterator[None]:
             yield from _skip(reader, depth + 1)
 
 
-def _read_field(reader: _Reader, message: Any, field: Any, depth: int) -> Iterator[None]:
+def _read_field(reader: JsonReader, message: Any, field: Any, depth: int) -> Iterator[None]:
     message.ClearField(field.name)      # the last of duplicate fields counts, as in a small object
-    if _is_repeated(field) and reader.peek() == "[":
+    if _is_repeated(field) and reader.peek() == b"[":
         items = getattr(message, field.name)
         yield
         for _ in reader.parts():
@@ -146,19 +90,42 @@ def _read_field(reader: _Reader, message: Any, field: Any, depth: int) -> Iterat
             else:
                 items.append(_parse_scalar(field, reader.read_small()))
                 yield
-    elif not _is_repeated(field) and field.message_type is not None and reader.peek() == "{":
+    elif not _is_repeated(field) and field.message_type is not None and reader.peek() == b"{":
         child = getattr(message, field.name)
         child.SetInParent()
         yield from _read_message(reader, child, depth + 1)
+    elif (value := reader.read_small()) is LARGE and reader.peek() == b'"' and not _is_repeated(field):
+        setattr(message, field.name, (yield from _read_long_string(reader, field)))
+        yield
     else:
-        yield from _fill_message(message, {field.name: reader.read_small()}, depth)
+        yield from _fill_message(message, {field.name: value}, depth)
 
 
-def _skip(reader: _Reader, depth: int) -> Iterator[None]:
+def _read_long_string(reader: JsonReader, field: Any) -> Incremental[Any]:
+    parts = reader.string_parts()
+    if field.type == Field.TYPE_STRING:
+        return (yield from join_parts(parts))
+    if field.type != Field.TYPE_BYTES:
+        raise ValueError(f"invalid {field.name}: expected no long string")
+    try:
+        return (yield from join_parts(decode_base64(map(_standard_base64, parts), pads=True)))
+    except binascii.Error as error:
+        raise ValueError(f"invalid {field.name}: expected a base64 string: {error}") from None
+
+
+def _standard_base64(text: bytes) -> bytes:
+    return text.translate(_URL_SAFE, b"\r\n")       # `base64` wraps its lines
+
+
+def _skip(reader: JsonReader, depth: int) -> Iterator[None]:
     if depth > MAX_DEPTH:
-        raise ValueError(_TOO_DEEP)
+        raise ValueError(TOO_DEEP)
     yield
-    if reader.read_small() is _LARGE:
+    if reader.read_small() is not LARGE:
+        return
+    if reader.peek() == b'"':
+        yield from (None for _ in reader.string_parts())
+    else:
         for _ in reader.parts():
             yield from _skip(reader, depth + 1)
 
@@ -166,7 +133,7 @@ def _skip(reader: _Reader, depth: int) -> Iterator[None]:
 def _fill_message(message: Any, document: Any, depth: int) -> Iterator[None]:
     """Set a message's fields from a parsed JSON object."""
     if depth > MAX_DEPTH:
-        raise ValueError(_TOO_DEEP)
+        raise ValueError(TOO_DEEP)
     if not isinstance(document, dict):
         raise ValueError(f"{message.DESCRIPTOR.name} must be a JSON object")
     fields = _fields_by_name(message.DESCRIPTOR)
@@ -207,7 +174,7 @@ def _parse_scalar(field: Any, value: Any) -> Any:
     if field.type == Field.TYPE_BYTES:
         expected = "a base64 string"
         if isinstance(value, str):
-            data = value.encode(errors="replace").translate(_URL_SAFE, b"\r\n")     # `base64` wraps its lines
+            data = _standard_base64(value.encode(errors="replace"))
             try:
                 return binascii.a2b_base64(data + b"=" * (-len(data) % 4), strict_mode=True)
             except binascii.Error as error:

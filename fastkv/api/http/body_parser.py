@@ -9,7 +9,7 @@ import functools
 import json
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import orjson
 
@@ -17,6 +17,10 @@ from fastkv.api.http.params import excerpt, invalid
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import HttpError
 
+STEP_BYTES: Final = 256 << 10
+"""A larger JSON body is for `large_json`, because parsing it here could stall the node."""
+UNPARSED: Final = object()
+DUPLICATE_FIELD: Final = "an object in the body has a duplicate field"
 _JSON_TYPES = frozenset({b"application/json", b"text/json", b"application/x-json", b"text/x-json", b"json"})
 """Media types parsed as JSON. `+json` types (GeoJSON, JSON-LD) are not: such a document is itself the value."""
 _MEDIA_TYPE = re.compile(rb"[\s\"']*([^\s;,\"']*)")
@@ -25,8 +29,8 @@ _UNICODE = re.compile(rb"utf[-_]?(8|(16|32)([-_]?[bl]e)?)|(us-)?ascii")
 _DOCUMENT_HINT = ". To store a JSON document as the value, send it with Content-Type: application/octet-stream"
 
 
-def value_from_body(request: Request) -> str | bytes:
-    """Return the value in the body of a PUT or an append."""
+def value_from_body(request: Request, document: object = UNPARSED) -> str | bytes | None:
+    """Return the value in the body of a PUT or an append; None if it is large JSON, whose `document` is needed."""
     headers, body = request.headers, request.body
     if headers.get(b"content-encoding", b"identity").strip().lower() != b"identity":
         raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", "Content-Encoding is not supported for request bodies")
@@ -38,7 +42,9 @@ def value_from_body(request: Request) -> str | bytes:
     if media_type in _JSON_TYPES:
         if charset and not _UNICODE.fullmatch(charset):
             raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", f"unsupported JSON charset {excerpt(charset)}; use UTF-8")
-        return _value_from_json(body)
+        if document is not UNPARSED:
+            return _value_from_json(document)
+        return _value_from_json(parse_json(body)) if len(body) <= STEP_BYTES else None
     if media_type == b"multipart/form-data":
         message = "multipart forms are not supported; send the raw file with `curl -T FILE URL` or --data-binary @FILE"
         raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", message)
@@ -46,8 +52,14 @@ def value_from_body(request: Request) -> str | bytes:
 
 
 def parse_json_object(body: bytes, allowed: set[str]) -> Mapping[str, Any]:
-    """Parse a body that must be a JSON object with no fields other than `allowed`."""
-    document = parse_json(body)
+    """Parse a small body that must be a JSON object with no fields other than `allowed`."""
+    if len(body) > STEP_BYTES:
+        raise HttpError(413, "TOO_LARGE", f"the body has {len(body)} bytes, but this route accepts {STEP_BYTES}")
+    return require_object(parse_json(body), allowed)
+
+
+def require_object(document: object, allowed: set[str]) -> Mapping[str, Any]:
+    """Return a parsed body, which must be an object with no fields other than `allowed`."""
     if not isinstance(document, dict):
         raise HttpError(400, "INVALID_JSON", "the body must be a JSON object")
     _reject_unknown_fields(document, allowed)
@@ -62,14 +74,15 @@ def _media_type(content_type: bytes) -> tuple[bytes, bytes]:
     return media_type[1] if media_type else b"", charset[1] if charset else b""
 
 
-def _value_from_json(body: bytes) -> str | bytes:
-    document = parse_json(body)
+def _value_from_json(document: object) -> str | bytes:
     if not isinstance(document, dict):
         raise _value_required('the body must be an object with the field "value" or "value_base64"')
     _reject_unknown_fields(document, {"value", "value_base64"}, _DOCUMENT_HINT)
     if len(document) != 1:
         raise _value_required('the body must have exactly one of "value" and "value_base64"')
     ((name, value),) = document.items()
+    if isinstance(value, bytes):
+        return value
     if not isinstance(value, str):
         raise _value_required(f'"{name}" must be a string')
     if name == "value":
@@ -87,7 +100,7 @@ def _value_required(problem: str) -> HttpError:
 def parse_json(body: bytes) -> Any:
     """Parse a JSON body. Also accept a byte-order mark and UTF-16, which some editors and shells produce."""
     try:
-        return _loads_strict(body)
+        return loads_strict(body)
     except orjson.JSONDecodeError as error:
         reason = error
     try:
@@ -97,12 +110,12 @@ def parse_json(body: bytes) -> Any:
         message = f"the body is not UTF-8: byte {error.start + 1} is {byte}; save it as UTF-8"
         raise HttpError(400, "INVALID_JSON", message) from None
     try:
-        return _loads_strict(text.encode())
+        return loads_strict(text.encode())
     except orjson.JSONDecodeError:
         raise HttpError(400, "INVALID_JSON", f"the body is not valid JSON: {reason}") from None
 
 
-def _loads_strict(body: bytes) -> Any:
+def loads_strict(body: bytes) -> Any:
     """Parse JSON and reject duplicate fields, because a proxy may use the first one while orjson uses the last.
 
     A dropped duplicate changes the number of strings, and counting strings is much faster than walking the document.
@@ -114,7 +127,7 @@ def _loads_strict(body: bytes) -> Any:
         except orjson.JSONEncodeError:
             raise HttpError(400, "INVALID_JSON", "the body is nested too deeply") from None
         if _count_quotes(reencoded) != _count_quotes(body):
-            raise HttpError(400, "INVALID_JSON", "an object in the body has a duplicate field")
+            raise HttpError(400, "INVALID_JSON", DUPLICATE_FIELD)
     return document
 
 

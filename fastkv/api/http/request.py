@@ -2,14 +2,18 @@
 
 import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote
+
+import orjson
 
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv.api.http.connection.allowed_hosts import AllowedHosts
 from fastkv.api.http.connection.parser import RequestParsed
+from fastkv.api.http.long_values import json_parts
 from fastkv.api.http.responses import (
     EVENTS,
     JSON,
@@ -25,11 +29,13 @@ from fastkv.api.http.responses import (
     json_body,
     not_modified,
 )
+from fastkv.api.json_reader import join_parts
 from fastkv.api.memory_costs import REQUEST_BYTES, strings_bytes
 from fastkv.config import Limits
 from fastkv.service.access.principal import Caller, Guest
 from fastkv.service.node_service import NodeService
 from fastkv.service.reports.request_metrics import RequestMetrics
+from fastkv.service.requests.slices import run_in_slices
 
 log = logging.getLogger(__name__)
 
@@ -264,6 +270,15 @@ class Request:
         except Exception:
             self.fail_internal()
 
+    def guard(self, work: Iterator[None]) -> Iterator[None]:
+        """Do work that yields after each step. An exception fails only this request."""
+        try:
+            yield from work
+        except HttpError as error:
+            self.fail(error)
+        except Exception:
+            self.fail_internal()
+
     # -- results from the node -----------------------------------------------------------------------------------------
 
     def callback[T](self, finish: Callable[[Request, T], None]) -> Callable[[T], None]:
@@ -344,7 +359,20 @@ class Request:
         """Send a JSON response."""
         if self.shard and isinstance(value, dict):
             value = {"shard": self.shard, **value}
-        self.respond(status, json_body(value), headers=headers, code=code)
+        try:
+            body = json_body(value)
+        except orjson.JSONEncodeError:      # it has a `LongValue`
+            run_in_slices(self.guard(self.respond_in_steps(status, json_parts(value), headers, code)), 1)
+        else:
+            self.respond(status, body, headers=headers, code=code)
+
+    def respond_in_steps(
+        self, status: int, parts: Iterable[bytes], headers: bytes = b"", code: str = "OK"
+    ) -> Iterator[None]:
+        """Send a JSON response, yielding after each of its parts."""
+        body = yield from join_parts(chain(parts, [b"\n"]))
+        if not self.finished:       # the client of a long poll may have disconnected
+            self.respond(status, body, headers=headers, code=code)
 
     def fail(self, error: HttpError) -> None:
         """Send an error response or, after MOVED, pass the request to another shard."""

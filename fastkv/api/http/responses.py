@@ -7,6 +7,7 @@ from typing import Any, Final
 import orjson
 
 from fastkv._core.codes import Status
+from fastkv.api.http.long_values import LONG_BYTES, LongValue
 from fastkv.errors import FastKVError, error_for
 from fastkv.service.requests.results import Failure
 
@@ -28,10 +29,6 @@ NEGOTIATED: Final = b"Vary: Accept\r\nCache-Control: no-cache\r\n"
 
 Without them, some caches serve an old response for minutes, and a read would miss acknowledged writes.
 """
-
-LARGE_VALUE_BYTES: Final = 16 << 20
-"""Encoding a larger value can stall the node. Responses with smaller ones must stay as they were in 0.3."""
-_SIX_BYTES_IN_JSON: Final = bytes(range(32)).translate(None, b"\b\t\n\f\r")
 
 _STATUS_LINES: Final = {status.value: b"HTTP/1.1 %d %s\r\n" % (status, status.phrase.encode()) for status in HTTPStatus}
 _CHUNKED: Final = b"Transfer-Encoding: chunked\r\n"
@@ -194,14 +191,19 @@ def json_body(value: object) -> bytes:
 
 
 def set_bytes(fields: dict[str, Any], name: str, data: bytes) -> None:
-    """Set the field `name` to `data` as text, or set `<name>_base64` if it is not UTF-8, or is large and binary."""
-    if len(data) > LARGE_VALUE_BYTES and any(byte in data for byte in _SIX_BYTES_IN_JSON):
-        fields[f"{name}_base64"] = b64encode(data).decode()
-        return
+    """Set the field `name` to `data` as text, or set `<name>_base64` if it is not UTF-8."""
     try:
         fields[name] = data.decode()
     except UnicodeDecodeError:
         fields[f"{name}_base64"] = b64encode(data).decode()
+
+
+def set_value(fields: dict[str, Any], name: str, data: bytes) -> None:
+    """Do as `set_bytes` for data of any size. The fields then need `Request.respond_json` or `json_parts`."""
+    if len(data) > LONG_BYTES:
+        fields[name] = LongValue(data)
+    else:
+        set_bytes(fields, name, data)
 
 
 def is_event_source(headers: dict[bytes, bytes]) -> bool:

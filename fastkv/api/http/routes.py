@@ -39,7 +39,7 @@ class Method(NamedTuple):
     """The operation label in the metrics."""
     handler: Handler
     scope: Scope
-    """What it covers in a sharded deployment. If that is only `Scope.ONE`, `handle` names the shard."""
+    """What it covers in a sharded deployment. For `Scope.ONE` and `Scope.NAMED`, `handle` names the shard."""
 
 
 class Route(NamedTuple):
@@ -85,12 +85,12 @@ PROMOTION = _route(POST=("member_promote", members.promote, Scope.ONE))
 ROUTES: dict[bytes, Route] = {
     b"/": _route(GET=("root", cluster.root, Scope.ONE)),
     b"/kv": _route(
-        GET=("scan", scan.list_keys, Scope.KEY | Scope.ONE | Scope.ALL),
+        GET=("scan", scan.list_keys, Scope.KEY | Scope.ALL),
         DELETE=("delete_prefix", delete_range.delete_prefix, Scope.KEY | Scope.ALL),
     ),
     b"/tree": _route(
-        GET=("tree", tree.list_tree, Scope.ONE),
-        DELETE=("tree_delete", delete_matching.delete_part, Scope.ONE),
+        GET=("tree", tree.list_tree, Scope.NAMED),
+        DELETE=("tree_delete", delete_matching.delete_part, Scope.NAMED),
     ),
     b"/lease": _route(
         GET=("leases", leases.leases, Scope.ALL),
@@ -114,12 +114,12 @@ ROUTES: dict[bytes, Route] = {
     ),
     b"/cluster/quotas": _route(
         GET=("quotas", members.quotas, Scope.ONE),
-        POST=("quota_set", members.set_quota, Scope.ONE),
+        POST=("quota_set", members.set_quota, Scope.NAMED),
     ),
     **{f"/cluster/{name}".encode(): _route(GET=(name, diagnosis.report, Scope.ONE)) for name in diagnosis.PARAMS},
     b"/cluster/settings": _route(
         GET=("settings", diagnosis.report, Scope.ONE),
-        POST=("configure", diagnosis.configure, Scope.ONE),
+        POST=("configure", diagnosis.configure, Scope.NAMED),
     ),
     b"/defrag": _route(POST=("defrag", members.defragment, Scope.ONE)),
     b"/cluster/nodes": _route(GET=("cluster_nodes", cluster.nodes, Scope.ONE)),
@@ -131,12 +131,12 @@ ROUTES: dict[bytes, Route] = {
     b"/console/session": _route(GET=("console_session", console.session, Scope.ONE)),
     b"/console/command": _route(
         GET=("console_commands", console_command.list_commands, Scope.ONE),
-        POST=("console_command", console_command.run, Scope.KEY | Scope.ONE),
+        POST=("console_command", console_command.run, Scope.KEY | Scope.ALL | Scope.ONE),
     ),
     **dict.fromkeys(console.BY_PATH, _route(GET=("console", console.page, Scope.ONE))),
 }
-NAMED_SHARD_OPS: Final = frozenset({"tree", "tree_delete", "cluster_overview", *diagnosis.FORWARDED})
-"""The operations that are not routed by key, but have the parameter `shard`."""
+NAMED_SHARD_OPS: Final = frozenset({"cluster_overview", "quotas", *diagnosis.PARAMS})
+"""The operations of `Scope.ONE` that have the parameter `shard`."""
 PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
 """Health probes. Load balancers and orchestrators call these without authenticating."""
 
@@ -184,7 +184,7 @@ def handle(context: Context, request: Request) -> None:
         if method is None:
             raise HttpError(405, "METHOD_NOT_ALLOWED", "method not allowed for this route", headers=route.allow)
         request.op, handler, scope = method
-        if scope is Scope.ONE:
+        if scope is Scope.ONE or scope is Scope.NAMED:
             request.shard = context.service.shards.name
         if not request.is_safe and b"origin" in request.headers:
             reject_cross_origin(request.headers)
@@ -216,10 +216,10 @@ def handle_forwarded(context: Context, request: Request) -> None:
     try:
         route = _find(request.path)
         method = None if route is None else route.methods.get(request.method)
-        if method is None or not (Scope.KEY in method.scope or method.op in NAMED_SHARD_OPS):
+        if method is None or not (method.scope & (Scope.KEY | Scope.NAMED) or method.op in NAMED_SHARD_OPS):
             raise HttpError(400, "INVALID_REQUEST", "only a request that is routed by key or by shard can be forwarded")
         request.op = method.op
-        if method.scope is Scope.ONE:
+        if method.scope in (Scope.ONE, Scope.NAMED):
             request.shard = context.service.shards.name
         require_permission(request.path, request.caller)
         method.handler(context, request)

@@ -10,6 +10,7 @@ The engine executes every command on keys, and the connection sends most of them
 * `command_table` defines the command descriptor.
 * `commands/` has their handlers, including the transactions that the connection does not send itself, and the pops that
   have to wait. `messaging/` has pub/sub.
+* `all_shards/` runs the commands without keys on every shard.
 * `topology/` tells clients which nodes to use, and sends them to another one.
 * `client_pause` holds commands during CLIENT PAUSE. `acl/` has what ACL reports and changes.
 * `scripts/` keeps the nodes' script caches alike, and answers what Lua asks a node.

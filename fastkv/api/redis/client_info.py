@@ -33,6 +33,8 @@ class ClientInfo:
         self.local_port = int(local[1]) if isinstance(local, tuple) else 0
         self.on_sentinel_port = 0 < self.local_port == config.server.sentinel_port
         self.on_cluster_port = 0 < self.local_port == config.server.redis_cluster_port
+        self.is_for_one_shard = self.on_cluster_port
+        """Whether the client finds the other shards itself, so that its commands cover only this one."""
         self.started_at = time.monotonic()
         self.name = self.library = self.library_version = b""
         self.used_sentinel = False

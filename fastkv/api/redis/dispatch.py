@@ -16,6 +16,7 @@ from fastkv._core.redis.connection.activity import (
 )
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.encoding.argument_list import Arguments
+from fastkv.api.redis.all_shards import table as all_shards
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find, help_command, subcommands_of
 from fastkv.api.redis.commands import (
     acl,
@@ -27,6 +28,7 @@ from fastkv.api.redis.commands import (
     databases,
     diagnosis,
     info,
+    many_slots,
     multi,
     replication,
     scripts,
@@ -45,7 +47,7 @@ from fastkv.api.redis.session import Session
 from fastkv.api.redis.topology import proxied
 from fastkv.api.redis.topology.planned_failover import redirect
 from fastkv.service.access.principal import ANONYMOUS
-from fastkv.service.requests.command_request import CommandRequest
+from fastkv.service.requests.command_request import MANY_SLOTS, CommandRequest
 
 TOPICS = {
     "cluster": (cluster,),
@@ -62,6 +64,7 @@ COMMANDS = ENGINE_COMMANDS | {
     for command in module.COMMANDS
 }
 """All commands by name."""
+COMMANDS |= all_shards.wrap_session_commands(COMMANDS)
 for _module in (multi, acl, command_info):
     COMMANDS |= {each.name.encode(): each for each in _module.build_commands(COMMANDS)}
 COMMANDS |= {
@@ -90,7 +93,7 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
             return result
     except CommandError as error:
         result = error.with_traceback(None)     # a cycle through this frame would keep the arguments
-        session.log_if_denied(error, arguments[0])
+        session.log_if_denied(error, arguments[0], is_queued=session.queue.is_open)
         if arguments[0].lower() == b"select":
             _after_failed_select(session, arguments)
     finally:
@@ -154,8 +157,10 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
             return multi.queue(session, command, arguments, slot)
     except CommandError as error:
         raise await multi.flag_transaction_error(session, arguments, error) from None
+    if command.name in all_shards.FOR_ENGINE and session.spans_shards:
+        return await all_shards.FOR_ENGINE[command.name](session, arguments)
     if command.on_session is None:
-        return await _execute_in_engine(session, command, arguments)
+        return await _execute_in_engine(session, command, arguments, slot)
     began_s = time.monotonic()
     reply = await command.run(session, arguments)
     _log_if_slow(session, command, arguments, time.monotonic() - began_s)
@@ -187,8 +192,11 @@ def _check_allowed(session: Session, command: Command) -> None:
         raise CommandError("ERR Command not allowed inside a transaction")
 
 
-async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes]) -> Reply:
-    request = CommandRequest([arguments], session.require_db(), session.state.protocol, tracking=session.tracking)
+async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes], slot: int) -> Reply:
+    if slot == MANY_SLOTS:
+        return await many_slots.execute(session, command, arguments[1:])
+    db, protocol = session.require_db(), session.state.protocol
+    request = CommandRequest([arguments], db, protocol, tracking=session.tracking, slot=slot)
     is_kept = command.has(CommandTrait.POPS) and session.service.config.server.redis_pop_recovery
     if is_kept or command.find_timeout(arguments):
         return RESUBMITTED

@@ -17,6 +17,8 @@ from fastkv._core.frontend.replies import status_message
 from fastkv._core.frontend.resp import max_arguments
 from fastkv._core.limits import Limit, refusal
 from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError
+from fastkv.config import NodeConfig
+from fastkv.errors import FastKVError
 
 TIMEOUT_TICKS = 5
 """The number of connection ticks in `limits.request_timeout_ms`."""
@@ -45,6 +47,17 @@ def error_for_status(status: int, payload: bytes = b"") -> CommandError:
     """Return the Redis error for a cluster status."""
     text = (payload or status_message(status)).decode(errors="replace")
     return CommandError(REDIS_MESSAGES.get(status, f"{CODES.get(status, 'ERR')} {text}"), Status(status).name)
+
+
+def error_for_failure(error: FastKVError, context: str = "") -> CommandError:
+    """Return the Redis error for a request to other shards. One without a code of its own was not done."""
+    status = Status.__members__.get(error.code, Status.INVALID_REQUEST)
+    return CommandError(f"{CODES.get(status, 'NOTDONE')} {context}{error}", status.name)
+
+
+def command_timeout_s(config: NodeConfig) -> float:
+    """Return how long a command may wait for the cluster."""
+    return config.limits.request_timeout_ms / 1000 * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS
 
 
 def over_limit(status: int, request_bytes: int, limit_bytes: int) -> CommandError:

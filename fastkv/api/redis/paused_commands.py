@@ -7,6 +7,7 @@ from fastkv._core.redis.commands.scripting import declares_no_writes
 from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command
+from fastkv.api.redis.commands.multi import check_command_slot
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.session import Session
 from fastkv.service.requests.command_request import CommandReply, CommandRequest
@@ -46,9 +47,9 @@ async def hold(session: Session, command: Command, arguments: Sequence[bytes]) -
     if not session.clients.pause.mode or not is_write(session, command, arguments):
         return None
     if command.name == "fcall":     # only the engine knows a function's flags
-        request = CommandRequest(
-            [[b"fcall_ro", *arguments[1:]]], session.require_db(), session.state.protocol, tracking=session.tracking
-        )
+        words, db = [b"fcall_ro", *arguments[1:]], session.require_db()
+        slot = check_command_slot(session, command, words)
+        request = CommandRequest([words], db, session.state.protocol, tracking=session.tracking, slot=slot)
         if not (reply := await session.read(request)).payload.startswith(FUNCTION_MAY_WRITE):
             return reply
     await _wait(session, PauseMode.WRITE)

@@ -5,12 +5,18 @@
 
 import asyncio
 import contextlib
+from functools import partial
 
+from fastkv._core.codes import Status
 from fastkv._core.redis.connection.pop_tickets import POLL_S
 from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv._core.redis.internal_commands.kept_pops import undo_record
-from fastkv.config import NodeConfig
-from fastkv.node.redis.pop_recovery import PopRecovery
+from fastkv.node.redis.pop_recovery import PopRecovery, log_loss
+from fastkv.service.access.principal import UNRESTRICTED
+from fastkv.service.cross_shard.command_routes import Pause, Route
+from fastkv.service.node_service import NodeService
+from fastkv.service.requests.command_request import CommandReply, CommandRequest
+from fastkv.service.requests.results import Failure
 
 STOPPING_FIELD = "stopping"
 """In a node's report: whether it is shutting down."""
@@ -34,11 +40,17 @@ async def finish_after_pops(connections: list[RedisConnection]) -> None:
         connection.finish()
 
 
+def _check_undone(db: int, result: CommandReply | Failure) -> None:
+    if result.status != Status.OK:
+        log_loss(db, (result.message if isinstance(result, Failure) else result.payload).decode(errors="replace"))
+
+
 class PopDeliveries:
     """The connections whose replies have kept elements."""
 
-    def __init__(self, recovery: PopRecovery, config: NodeConfig) -> None:
-        self._recovery = recovery
+    def __init__(self, recovery: PopRecovery, service: NodeService) -> None:
+        self._recovery, self._routes, self._commands = recovery, service.routes, service.commands
+        config = service.config
         self.issue_old_ticket = self._recovery.issue_old_ticket
         self.semaphores = config.server.redis_semaphore_keys.encode().split()
         self._max_stalled_polls = round(2 * config.server.tcp_keepalive_s / POLL_S)
@@ -47,7 +59,7 @@ class PopDeliveries:
     @property
     def busy(self) -> bool:
         """Whether any delivered or undeliverable elements are still kept."""
-        return bool(self._followed) or self._recovery.busy
+        return bool(self._followed) or self._recovery.busy or self._routes.busy
 
     def follow(self, connection: RedisConnection) -> None:
         """Poll a connection until it has no kept pops."""
@@ -55,19 +67,24 @@ class PopDeliveries:
             asyncio.get_running_loop().call_later(POLL_S, self._poll)
         self._followed.append(connection)
 
-    def give_back(self, ticket: int) -> None:
-        """Undo a kept pop."""
-        self._recovery.tickets.returned.add(ticket)
+    def give_back(self, ticket: int, route: Route | None) -> None:
+        """Undo a kept pop. `route` leads to its shard, unless that is this one."""
+        (route or self._recovery).tickets.returned.add(ticket)
         self._flush_soon()
 
-    def cancel(self, ticket: int) -> None:
+    def cancel(self, ticket: int, route: Route | Pause | None) -> None:
         """Undo a request with a ticket, or prevent it if it has not been executed yet."""
-        self._recovery.tickets.cancelled.add(ticket)
-        self._flush_soon()
+        if not isinstance(route, Pause):
+            (route or self._recovery).tickets.cancelled.add(ticket)
+            self._flush_soon()
 
-    def undo(self, db: int, arguments: list[bytes], reply: bytes) -> bool:
+    def undo(self, db: int, arguments: list[bytes], reply: bytes, route: Route | None) -> bool:
         """Undo a command without a copy whose client has gone. Return False if it has popped nothing."""
-        if record := undo_record(db, arguments, reply):
+        record = undo_record(db, arguments, reply)
+        if record and route is not None:
+            request = CommandRequest([[*record[1:3], *reversed(record[3:])]], db)
+            self._commands.add(route.open(True), UNRESTRICTED, request, partial(_check_undone, db))
+        elif record:
             self._recovery.undo(record)
             self._flush_soon()
         return bool(record)

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from functools import partial
 from typing import Any
 
@@ -21,6 +21,7 @@ from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import STRING_BYTES, TASK_BYTES
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis import single_command
+from fastkv.api.redis.all_shards import table as all_shards
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, RESUBMITTED, dispatch, observe
@@ -33,7 +34,7 @@ from fastkv.api.redis.pop_delivery import STOPPING_FIELD, PopDeliveries, finish_
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.scripts.script_calls import ScriptCalls
 from fastkv.api.redis.session import ClientRegistry, RunningCommand, Session
-from fastkv.api.redis.topology import master, planned_failover
+from fastkv.api.redis.topology import master, planned_failover, proxied
 from fastkv.api.redis.topology.agreement import is_uninformed, wait_until_informed
 from fastkv.api.redis.topology.failover import FailoverMonitor
 from fastkv.api.redis.topology.moved_slots import SlotFollower
@@ -47,6 +48,7 @@ from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.redis.pop_recovery import PopRecovery
 from fastkv.rdb.target import parse_target
 from fastkv.service.access.principal import ANONYMOUS, Caller, Guest
+from fastkv.service.cross_shard.command_routes import Pause, Route
 from fastkv.service.node_service import NodeService
 from fastkv.service.reports.request_metrics import OTHER, REDIS_ROWS
 from fastkv.service.requests.slices import SMALL_STEPS, pause, release_in_slices
@@ -96,7 +98,6 @@ class RedisServer:
         cursors: ScanCursors,
         pop_recovery: PopRecovery,
         peers: Peers,
-        on_disconnect: Callable[[Session], object],
         encryption: NodeTls | None = None,
         backups: BackupServer | None = None,
     ) -> None:
@@ -109,7 +110,7 @@ class RedisServer:
         self._delayed_s = 0.0
         self._service = service
         masters = master.MasterTracker(config, node, service.peers, self._on_report_changed)
-        self.clients = ClientRegistry(service, channels, masters, backups, self._observe_all)
+        self.clients = ClientRegistry(service, channels, masters, backups, self._observe_all, cursors)
         service.internal_channels[CURSOR_CHANNEL] = cursors.remember
         self.script_calls = ScriptCalls(self.clients)
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self.clients)
@@ -117,7 +118,8 @@ class RedisServer:
         service.shards.on_change.append(self._slot_follower)
         self.failover = FailoverMonitor(self.clients, self._disconnect)
         peers.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
-        self.pops, self.block = PopDeliveries(pop_recovery, config), path.block
+        self.pops, self.block = PopDeliveries(pop_recovery, service), path.block
+        self.track_forwarded = self.clients.invalidations.track_forwarded
         path.blocked_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).share(16)
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""
@@ -133,7 +135,6 @@ class RedisServer:
         self.stats = self.clients.stats
         self.connections: dict[RedisConnection, Session] = {}
         self._guests: dict[RedisConnection, Guest] = {}
-        self._on_disconnect = on_disconnect
 
     async def start(self, host: str, port: int) -> None:
         """Listen on a dedicated port. Raise OSError if it is in use."""
@@ -165,7 +166,7 @@ class RedisServer:
     def report(self) -> dict[str, Any]:
         """Return what the peers need to agree on a master, and to stop together with this node."""
         stopping = {STOPPING_FIELD: True} if self._closing else {}
-        return {master.REPORT_FIELD: self.clients.masters.report.encode(), **stopping}
+        return {master.REPORT_FIELD: self.clients.masters.report.encode(), **stopping, **self._service.listening.report}
 
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node. The cluster port is left to `drain_cluster_port`."""
@@ -256,9 +257,10 @@ class RedisServer:
             connection.abort()
         elif guest is not None:
             session.info.peer = guest.address
-            session.info.name = b"console"
+            session.info.name = guest.name
+            session.info.is_for_one_shard = guest.is_for_one_shard
             session.state.select(guest.db)
-            session.set_caller(guest.caller)
+            session.set_caller(guest.caller, guest.credentials)
             self._prepare_next(session)
         elif session.info.on_sentinel_port and self.clients.masters.is_out_of_service:
             connection.abort()      # Lettuce tries the next sentinel only if it cannot connect
@@ -278,7 +280,6 @@ class RedisServer:
     def connection_lost(self, connection: RedisConnection) -> None:
         """Release the session of a closed connection."""
         session = self.connections.pop(connection)
-        self._on_disconnect(session)
         self.clients.remove_session(session)
         self.limit.remove(connection)
 
@@ -317,6 +318,12 @@ class RedisServer:
             connection.finish_command(b"")
 
         self._spawn(wait())
+
+    def find_route(
+        self, session: Session, slot: int, refused: Route | Pause | None, has_moved: bool
+    ) -> Route | Pause | None:
+        """Return a client's way to a slot; see `CommandRoutes.find`."""
+        return self._service.routes.find(session.identity, slot, refused, has_moved)
 
     def should_delay_publish(self) -> bool:
         """Return whether a PUBLISH has to wait for a congested link."""
@@ -414,7 +421,9 @@ class RedisServer:
                 seconds = None if result is multi.QUEUED else time.perf_counter() - began_s
                 self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, seconds)
             self._prepare_next(session)
-            is_last, session.command = session.command.is_last, RunningCommand()
+            is_last, receivers = session.command.is_last, session.command.receivers
+            shared = receivers if receivers is not None and receivers.arrived_bytes else None
+            session.command = RunningCommand(earlier_receivers=shared)
             session.release_if_closed()
             connection.finish_command(output, is_last)
             release_in_slices(arguments)
@@ -446,8 +455,10 @@ class RedisServer:
         delayed_s, self._delayed_s = self._node.delayed_s - self._delayed_s, self._node.delayed_s
         if 2 * delayed_s > tick_s:      # most of this tick went to a long request
             return
-        for connection in list(self.connections):
+        for connection, session in list(self.connections.items()):
             connection.tick(COMMAND_TIMEOUT_TICKS)
+            if session.info.proxy_stage and proxied.is_removed(self._service):
+                connection.finish()
             if connection.finished:     # TLS would keep its place for 30 s, until the client confirms the close
                 connection.abort()
 
@@ -456,6 +467,9 @@ class RedisServer:
         is_admitted = session.connection not in self.limit.reserve and not is_uninformed(session)
         session.state.fast_path = session.choose_fast_path() if is_admitted else FastPath.OFF
         session.state.set_tracking(*session.tracking)
+        session.state.is_for_one_shard = session.info.is_for_one_shard
+        if session.spans_shards and not session.info.proxy_stage:
+            session.state.checked = all_shards.CHECKED
 
     def _observe(self, connection: RedisConnection, session: Session) -> None:
         connection.on_command = partial(observe, session) if self.clients.monitor.is_recording else None

@@ -7,12 +7,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.connection.client_state import FastPath, MessageRoute
 from fastkv._core.redis.connection.redis_connection import RedisConnection
+from fastkv._core.redis.encoding.requests import ClientFlag
+from fastkv._core.redis.helpers.scan_cursors import ScanCursors
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.acl.acl_rules import escape_name
@@ -22,9 +24,10 @@ from fastkv.api.redis.client_pause import ClientPause, PauseMode
 from fastkv.api.redis.diagnostics.command_stats import CommandStats
 from fastkv.api.redis.diagnostics.monitor import Monitor
 from fastkv.api.redis.diagnostics.slow_commands import log_slow_command
-from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, REDIS_CHANNEL_DENIED, TIMEOUT_TICKS, error_for_status
+from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, command_timeout_s, error_for_status
 from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.remote_notifications import RemoteNotifications
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
 from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
@@ -39,10 +42,16 @@ from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_operator, network_of
 from fastkv.service.access.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.access.principal import ANONYMOUS, UNRESTRICTED, Caller
+from fastkv.service.cross_shard.command_routes import Route
+from fastkv.service.cross_shard.identity import VOLUNTARY, Identity
+from fastkv.service.cross_shard.routed_commands import RoutedRequest
 from fastkv.service.node_service import NodeService
 from fastkv.service.requests.command_request import CommandReply, CommandRequest
+from fastkv.service.requests.results import Failure
 from fastkv.service.requests.slices import run_in_slices
+from fastkv.service.shards.receivers import Channel
 from fastkv.wire.peer_requests import DeliverMessages, PeerReply
+from fastkv.wire.shards import STANDBY
 
 SessionHandler = Callable[["Session", Sequence[bytes]], Awaitable[Reply]]
 """Executes a command that the engine does not have. Receives the arguments after the command name."""
@@ -58,9 +67,10 @@ class ClientRegistry:
 
     def __init__(
         self, service: NodeService, channels: PubSubRegistry, masters: MasterTracker, backups: BackupServer | None,
-        on_monitor: Callable[[], None],
+        on_monitor: Callable[[], None], cursors: ScanCursors,
     ) -> None:  # fmt: skip
         self.service, self.channels, self.masters = service, channels, masters
+        self.cursors = cursors
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()
         budget = MemoryBudget.of(service.config.limits.memory_bytes)
@@ -82,6 +92,7 @@ class ClientRegistry:
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
         self.scripts, self.backups = ScriptSharing(service.scripts, service.peers, service.internal_channels), backups
         self.invalidations, self.monitor = Invalidations(service), Monitor(service, on_monitor)
+        self.remote_notifications = RemoteNotifications(service.change_streams, service.config)
         self.stats = CommandStats(service.stats)
         for slow in (service.activity.slow, self.stats.sessions.slow):
             service.slow_log.connect(slow, partial(log_slow_command, service))
@@ -115,6 +126,14 @@ class ClientRegistry:
         run_in_slices(session.subscriber.unsubscribe_all())
 
 
+class RemoteReceivers(NamedTuple):
+    """The subscribers of some channels on other shards; see `messaging/across_shards.py`."""
+
+    counts: dict[Channel, int]
+    arrived_bytes: int
+    """How much of the connection's further input had arrived before they were counted."""
+
+
 @dataclass(slots=True)
 class RunningCommand:
     """What lasts only while the session executes one command."""
@@ -130,6 +149,9 @@ class RunningCommand:
     deadline: float | None = None
     held: asyncio.Event | None = None
     """Wakes it while CLIENT PAUSE holds it."""
+    receivers: RemoteReceivers | None = None
+    earlier_receivers: RemoteReceivers | None = None
+    """Those of the previous command, if a pipeline can share them."""
 
 
 class Session:
@@ -187,16 +209,30 @@ class Session:
         """Whether the client is still connected."""
         return self.id in self.clients.sessions
 
-    def _labelled(self, request: CommandRequest) -> CommandRequest:
-        return request._replace(label=self.state.label, no_touch=self.state.no_touch)
+    def labelled(self, request: CommandRequest) -> CommandRequest:
+        """Return a request with this client's label and options."""
+        scope = 0 if self.info.is_for_one_shard else ClientFlag.ASSUMES_ONE_CLUSTER     # unless it is routed
+        return request._replace(label=self.state.label, no_touch=self.state.no_touch, scope=scope)
 
     @property
     def caller(self) -> Caller:
         """As whom its commands execute. ANONYMOUS means not authenticated."""
         return cast(Caller, self.connection.caller)
 
-    def set_caller(self, caller: Caller) -> None:
-        """Execute later commands as `caller`."""
+    @property
+    def spans_shards(self) -> bool:
+        """Whether this node is part of a shard, and serves the whole store to this client."""
+        return not self.info.is_for_one_shard and self.service.local_shard.slots is not None
+
+    @property
+    def has_other_shards(self) -> bool:
+        """Whether it spans shards, and this one is not the only one."""
+        local = self.service.local_shard
+        return self.spans_shards and (local.is_partial or local.role == STANDBY)
+
+    def set_caller(self, caller: Caller, credentials: bytes = b"", by_password: Caller | None = None) -> None:
+        """Execute later commands as `caller`. The other arguments complete its `Identity` for other shards."""
+        self.identity = Identity(caller, credentials, by_password)
         address = self.service.addresses.of(network_of(self.connection.get_extra_info))
         self.connection.set_caller(caller, address, is_anonymous=caller is ANONYMOUS)
         self.set_name(self.info.name)
@@ -223,19 +259,35 @@ class Session:
 
     async def write(self, request: CommandRequest) -> CommandReply:
         """Execute a request that may write. Raise CommandError if the engine has no reply."""
-        self.state.wrote, request = True, self._labelled(request)
+        self.state.wrote, request = True, self.labelled(request)
         async with self.timeout(Status.OUTCOME_UNKNOWN):
+            if self.spans_shards:
+                return await self._execute_routed(request, writes=True)
             return await call_service(lambda done: self.service.commands.write(self.caller, request, done))
 
     async def read(self, request: CommandRequest, *, stale: bool = False) -> CommandReply:
         """Execute a read-only request. Even a `stale` read sees this connection's writes."""
-        stale, request = stale and not self.state.wrote, self._labelled(request)
+        stale, request = stale and not self.state.wrote, self.labelled(request)
         async with self.timeout(Status.TIMEOUT):
+            if self.spans_shards:
+                return await self._execute_routed(request, writes=False, stale=stale)
             reply: CommandReply = await call_service(
                 lambda done: self.service.commands.read(self.caller, request, done, stale=stale)
             )
         self.state.wrote = False
         return reply
+
+    async def _execute_routed(self, request: CommandRequest, *, writes: bool, stale: bool = False) -> CommandReply:
+        routed = RoutedRequest(request)
+        try:
+            while routed.result is None:
+                await self.service.routed_commands.send(self.identity, [routed], writes=writes, stale=stale)
+        finally:
+            # That shard keeps the copies of the request's pops.
+            self.connection.route = routed.route if isinstance(routed.route, Route) else None
+        if isinstance(routed.result, Failure):
+            raise error_for_status(routed.result.status, routed.result.message)
+        return routed.result
 
     def run_local(self, arguments: list[bytes]) -> tuple[EncodedReply, int]:
         """Execute an engine command that uses no key. Return its reply and the database that it selects."""
@@ -296,8 +348,7 @@ class Session:
             self.command.deadline = None
 
     def _new_deadline(self) -> float:
-        timeout_s = self.service.config.limits.request_timeout_ms / 1000
-        return self.service.request_time() + timeout_s * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS
+        return self.service.request_time() + command_timeout_s(self.service.config)
 
     def reset_transaction(self) -> None:
         """Clear the MULTI and WATCH state."""
@@ -373,12 +424,12 @@ class Session:
         client = f"id={self.id} addr={self.info.peer} name={shown(self.info.name)} db={self.state.db}"
         self.clients.denials.add(denial, client)
 
-    def log_if_denied(self, error: CommandError, name: bytes) -> None:
+    def log_if_denied(self, error: CommandError, name: bytes, *, is_queued: bool = False) -> None:
         """Add an entry to ACL LOG if the command `name` has failed for lack of a permission."""
         if error.code == Status.PERMISSION_DENIED.name:
             text = str(error).encode(errors="surrogateescape")
             reason = "channel" if REDIS_CHANNEL_DENIED in text else "key" if b" permission on " in text else "command"
-            context = "multi" if name.lower() == b"exec" or self.queue.is_open else "toplevel"
+            context = "multi" if name.lower() == b"exec" or is_queued else "toplevel"
             is_script = name.lower().startswith((b"eval", b"fcall"))
             self.log_denial(Denial(reason, text, self.caller.name.encode(), "lua" if is_script else context))
 
@@ -416,5 +467,10 @@ class Session:
         identify(credentials, on_result)
         caller, reason = await found
         if caller is not None:
-            self.set_caller(self.service.authenticator.outlive_rotation(caller))
+            passed_on = (VOLUNTARY * is_voluntary + credentials).encode(errors="surrogateescape")
+            # Once the password is removed, this node has to vouch for the user on other shards.
+            can_vouch = self.service.config.tls.enabled and not is_voluntary
+            may_last = can_vouch or not self.spans_shards
+            lasting = self.service.authenticator.outlive_rotation(caller) if may_last else caller
+            self.set_caller(lasting, passed_on, caller if can_vouch else None)
         return reason

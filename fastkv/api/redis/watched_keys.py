@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.encoding.requests import Watches
 from fastkv.api.redis.limits import check_held
+from fastkv.model.shard_map import slot_of
 from fastkv.service.requests.slices import SMALL_STEPS, in_chunks, pause
 
 KEY_BYTES = 192
@@ -25,6 +26,8 @@ class WatchedKeys:
         """Whether a WATCH has failed whose keys are not recorded."""
         self.is_redirected = False
         """Whether the last WATCH was sent on to the primary."""
+        self.slots: set[int] = set()
+        """Those of the keys, for a client that is served all shards."""
         self.memory_bytes = 0
 
     def __bool__(self) -> bool:
@@ -54,6 +57,16 @@ class WatchedKeys:
             confirmed = {key: revision for key in _in_db(db, chunk) if self.revisions[key] is None}
             self.revisions |= confirmed
             self._unconfirmed_count -= len(confirmed)
+
+    async def find_in_other_slot(self, slot: int) -> bytes | None:
+        """Return a key outside `slot`, or outside the first key's slot if `slot` is negative."""
+        async for chunk in in_chunks(list(self.revisions)):
+            for key in chunk:
+                if slot < 0:
+                    slot = slot_of(key[1:])
+                elif slot_of(key[1:]) != slot:
+                    return key[1:]
+        return None
 
     async def take(self) -> Watches:
         """Remove and return the watched keys. Freeing them all at once could not pause."""

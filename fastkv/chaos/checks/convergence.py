@@ -64,7 +64,7 @@ async def _compare_nodes(cluster: RunCluster) -> tuple[dict[str, Content], list[
     contents: dict[str, Content] = {}
     for name, address in cluster.network.addresses.items():
         try:
-            contents[name] = await _content(address.raft)
+            contents[name] = await _content(address.raft, cluster.key_prefix)
         except FastKVError as error:
             differing.append(f"cannot scan {name}: {error}")
     after = await _equal_indexes(cluster)
@@ -85,13 +85,13 @@ async def _equal_indexes(cluster: RunCluster) -> dict[str, dict[str, Any]]:
     return dict(await until(equal, what=f"equal applied indexes; see {cluster.directory}", every_s=POLL_INTERVAL_S))
 
 
-async def _content(endpoint: str) -> Content:
+async def _content(endpoint: str, prefix: str) -> Content:
     """Return all keys, by their names, and values in one node's local store."""
     content: Content = {}
     async with AsyncClient(endpoint, timeout=SCAN_TIMEOUT_S, follow_leader=False) as client:
         for db in DATABASES:
-            async for item in client.scan(consistency="stale", db=db):
-                content[name_of(db, item.key.decode())] = token_of(item.text), item.revision
+            async for item in client.scan(prefix or None, consistency="stale", db=db):
+                content[name_of(db, item.key.decode().removeprefix(prefix))] = token_of(item.text), item.revision
     return content
 
 

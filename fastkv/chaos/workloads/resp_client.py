@@ -22,7 +22,8 @@ class RespError(Exception):
 class RespClient:
     """Sends one command at a time on one connection. It must not be used after an error."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, db: int = 0) -> None:
+        self._db = db
         self._host, _, self._port = address.rpartition(":")
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
@@ -30,6 +31,10 @@ class RespClient:
         return self
 
     def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Disconnect."""
         if self._streams is not None:
             self._streams[1].transport.abort()
 
@@ -40,8 +45,8 @@ class RespClient:
             async with asyncio.timeout(TIMEOUT_S):
                 if self._streams is None:
                     self._streams = await asyncio.open_connection(self._host, int(self._port))
-                    # A proxy also accepts connections for a node that is down. It reads a frame header first.
-                    await self._request(*self._streams, ["ECHO", "ready"])
+                    # A proxy also accepts connections for a node that is down.
+                    await self._request(*self._streams, ["SELECT", str(self._db)])
                 if self._streams[0].at_eof() or self._streams[1].is_closing():
                     raise EOFError("the node has closed the connection")
                 is_sent = True

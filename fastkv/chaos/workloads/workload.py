@@ -20,6 +20,7 @@ from fastkv.chaos.scenarios import WorkloadSpec
 from fastkv.chaos.workloads.client_adapters import ClientAdapter, HttpAdapter, LibraryAdapter, Read
 from fastkv.chaos.workloads.etcd_adapter import EtcdAdapter
 from fastkv.chaos.workloads.keys import DATABASES, LONG, locate, name_of
+from fastkv.chaos.workloads.redis_adapter import RedisAdapter
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import FastKVError, NotDone, PreconditionFailed
 
@@ -99,7 +100,8 @@ class Workload:
     @property
     def unknown_outcomes(self) -> list[UnknownOutcome]:
         """The nodes' own reports of an unknown outcome. The client library resolves those that it gets."""
-        adapters = [adapter for adapter, _ in self._adapters if isinstance(adapter, HttpAdapter | EtcdAdapter)]
+        kinds = HttpAdapter, EtcdAdapter, RedisAdapter
+        adapters = [adapter for adapter, _ in self._adapters if isinstance(adapter, kinds)]
         return [response for adapter in adapters for response in adapter.unknown_outcomes]
 
     def start(self) -> None:
@@ -133,9 +135,9 @@ class Workload:
             with contextlib.suppress(FastKVError):
                 await adapter.close()
 
-    async def read_back(self, endpoints: str) -> None:
+    async def read_back(self, cluster: RunCluster) -> None:
         """Read every hot key, so that lost writes show up in the history."""
-        adapter = LibraryAdapter("last", endpoints, None)
+        adapter = _adapter_for(cluster, "last")
         client = "last"
         try:
             for key in sorted(self.hot):
@@ -261,13 +263,21 @@ class Workload:
         return client
 
 
+def _adapter_for(cluster: RunCluster, kind: str, node: str | None = None) -> ClientAdapter:
+    """Return a client of one node or of all. On shards, a node of the other shard stands for all."""
+    endpoints = (cluster.other_shard or cluster).endpoints if node is None else cluster.network.addresses[node].raft
+    if cluster.other_shard is None:
+        return LibraryAdapter(kind, endpoints, node)
+    return RedisAdapter(kind, endpoints, node, cluster.key_prefix)
+
+
 def _adapters(cluster: RunCluster, spec: WorkloadSpec, seed: int) -> list[tuple[ClientAdapter, random.Random]]:
     """Return an adapter and a random number generator for each client."""
     addresses = cluster.network.addresses
     adapters: list[ClientAdapter] = []
-    adapters += [LibraryAdapter("all", cluster.endpoints, None) for _ in range(spec.cluster_clients)]
-    for name, address in addresses.items():
-        adapters += [LibraryAdapter(name, address.raft, name) for _ in range(spec.pinned_clients)]
+    adapters += [_adapter_for(cluster, "all") for _ in range(spec.cluster_clients)]
+    for name in addresses:
+        adapters += [_adapter_for(cluster, name, node=name) for _ in range(spec.pinned_clients)]
     http_addresses = [address.http for address in addresses.values()]
     adapters += [HttpAdapter(http_addresses, random.Random(f"web {seed} {n}")) for n in range(spec.http_clients)]
     if cluster.serves_etcd:

@@ -125,7 +125,7 @@ def _print_new_shard(shard: Shard, as_json: bool) -> None:
 def begin(name: str, slots: str | None, yes: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Record a split. The shard keeps its log for a standby that is restored from a later backup.
 
-    Before the first split, it reports the requests since `fastkv shard init` that will fail or change.
+    Before the first split, it reports the requests since `fastkv shard init` that will fail.
 
     \b
     Example:

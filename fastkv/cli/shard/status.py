@@ -180,7 +180,8 @@ def _advise_preferring(clusters: Clusters, winner: Row, rows: list[Row]) -> str:
             continue
         name = row.shard.name
         if (claim_of(row.found) if row.found else row.shard).slots & slots:
-            steps.append(f"run `fastkv snapshot save {name}.fkvbackup --endpoints {clusters.endpoints_of(row.shard)}`")
+            source = f"--shard {name} --endpoints {clusters.endpoints_of(row.shard)}"
+            steps.append(f"run `fastkv snapshot save {name}.fkvbackup {source}`")
         if row.shard.slots & ~slots:
             listed.append(row)
         else:

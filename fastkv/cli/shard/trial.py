@@ -1,4 +1,4 @@
-"""Before the first split: reports the requests since `fastkv shard init` that the split would break or change."""
+"""Before the first split: reports the requests since `fastkv shard init` that the split would break."""
 
 import asyncio
 import sys
@@ -44,16 +44,16 @@ async def _fetch(clusters: Clusters, shard: Shard) -> dict[str, Any]:
 
 
 def _describe(report: dict[str, Any]) -> Iterator[str]:
-    findings, since = report["findings"], report["since"]
+    since = report["since"]
+    findings = [row for row in report["findings"] if row["fails"]]      # release 0.6 also lists mere changes
     began = min(since.values(), default=time.time())
-    if not findings:
-        yield f"No request since {_format_time(began)} is known to fail or change after a split."
-    for fails, verb in (True, "fail"), (False, "change"):
-        if rows := [row for row in findings if row["fails"] == fails]:
-            yield f"Seen since {_format_time(began)}, and will {verb} after the split:"
-        for row in rows:
-            yield f"  {row['what']} ({row['count']:,}): {row['effect']}"
-            yield f"    example: {row['example']}"
+    if findings:
+        yield f"Seen since {_format_time(began)}, and will fail after the split:"
+    else:
+        yield f"No request since {_format_time(began)} is known to fail after a split."
+    for row in findings:
+        yield f"  {row['what']} ({row['count']:,}): {row['effect']}"
+        yield f"    example: {row['example']}"
     for node, started in since.items():
         if started > began + LATE_START_S:
             yield f"warning: {node} has recorded its requests only since {_format_time(started)}"

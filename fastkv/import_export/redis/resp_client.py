@@ -19,7 +19,7 @@ from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
 from fastkv.import_export.redis.sync_stream import SyncStream
 from fastkv.model.shard_map import Shard
 from fastkv.wire.credentials import auth_arguments
-from fastkv.wire.resp import Argument, Command, ReplyError, RespReader, encode_command
+from fastkv.wire.resp import ONE_SHARD_CAPABILITY, Argument, Command, ReplyError, RespReader, encode_command
 
 ANY_SHARD = Shard("")
 THREADS = 16
@@ -275,5 +275,7 @@ class RespClient:
                 connection.call("PING")     # succeeds if the cluster needs no credentials
         if expected := shard.name or self._cluster:
             _require_cluster(connection, expected)
+        if self.shards or self._cluster:
+            connection.call("REPLCONF", "capa", ONE_SHARD_CAPABILITY)
         connection.call("READWRITE")        # `server.redis_reads` may make stale reads the default
         return connection

@@ -122,14 +122,16 @@ class ChangeFeed:
         for client_id, flags, db, commands in tracked_commands(requests, start, stop):
             footprint = Footprint(client_id, bool(flags & ClientFlag.TRACKS_READS), self._machine.limits.memory_bytes)
             for arguments in commands:
-                for key in _declared_reads(arguments):
+                for key in declared_keys(arguments)[0]:
                     footprint.add_read(db, key)
             self.add_unlogged(revision, footprint)
 
 
-def _declared_reads(arguments: list[bytes]) -> list[bytes]:
-    command = COMMANDS.get(arguments[0].lower())
-    if command is None or (command.traits & CommandTrait.WRITES and not command.traits & CommandTrait.RUNS_SCRIPT):
-        return []
-    keys = dict.fromkeys(command.keys.find(arguments) or ())
-    return [key for key in keys if len(key) <= MAX_KEY_BYTES]
+def declared_keys(arguments: list[bytes]) -> tuple[list[bytes], list[bytes]]:
+    """Return the keys in a command's arguments that its client may cache, and those that the command may change."""
+    if (command := COMMANDS.get(arguments[0].lower())) is None:
+        return [], []
+    keys = [key for key in dict.fromkeys(command.keys.find(arguments) or ()) if len(key) <= MAX_KEY_BYTES]
+    if not command.traits & CommandTrait.WRITES:
+        return keys, []
+    return keys if command.traits & CommandTrait.RUNS_SCRIPT else [], keys

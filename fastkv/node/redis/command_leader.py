@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from fastkv._core.codes import Status
+from fastkv._core.codes import FRAME_HEADER_BYTES, Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.redis.connection.command_ingress import CommandIngress
@@ -34,6 +34,8 @@ from fastkv.wire.commands import Execute, encode_outcome, encode_refusal
 
 MAX_REFUSALS: Final = 1 << 16
 """The refusals that are kept for each origin, to repeat one whose frame was lost."""
+MAX_SEEN: Final = 1 << 16
+"""The IDs that are kept for each origin. A node of another shard is only a client, which may never raise its floor."""
 SILENT_TIMEOUTS: Final = 3
 """An origin repeats each blocked command once per request timeout. After this many, it no longer waits for it."""
 SHORT_BATCH_BYTES: Final = 4096
@@ -45,6 +47,9 @@ class _Origin:
 
     def __init__(self, node_id: str) -> None:
         self.node_id = node_id
+        """The member that has sent its latest frame: itself, or the relay of another shard's node."""
+        self.earlier_relays: dict[int, str] = {}
+        """The member that waits for each unfinished batch, if that is another one."""
         self.heard_at = self.floor = 0
         self.seen: set[int] = set()
         """The IDs from `floor` on that have been received, in the order of `arrivals`."""
@@ -59,9 +64,21 @@ class _Origin:
         """For the IDs in `seen` whose outcome is not in the log: its first request and, if that blocked, its payload.
         """
 
+    def note_frame(self, node_id: str, batch_id: int, now: int) -> None:
+        """Record which member has sent a batch."""
+        if node_id != self.node_id:
+            self.earlier_relays = {each: self.member_of(each) for each in self.jobs}
+            self.node_id = node_id
+        self.earlier_relays.pop(batch_id, None)
+        self.heard_at = now
+
+    def member_of(self, batch_id: int) -> str:
+        """Return the member that waits for the outcomes of a batch."""
+        return self.earlier_relays.get(batch_id, self.node_id)
+
     def admit(self, batch_id: int, floor: int) -> bool:
         """Return whether a batch is new, and remember it."""
-        self.floor = max(self.floor, floor)
+        self.floor = max(self.floor, floor, self.arrivals[0] + 1 if len(self.seen) >= MAX_SEEN else 0)
         while self.arrivals and self.arrivals[0] < self.floor:
             self.unlogged.pop(self.arrivals[0], None)
             self.seen.remove(self.arrivals.popleft())
@@ -98,7 +115,7 @@ class CommandLeader:
         sequencer: Sequencer,
         batcher: WriteBatcher,
         origin: int,
-        on_local_refusal: Callable[[int, int, int], None],
+        on_local_refusal: Callable[[int, int, int, int], None],
         on_local_outcomes: Callable[[bytes], None],
     ) -> None:
         self._parameters = parameters
@@ -111,7 +128,7 @@ class CommandLeader:
         self._gossip = gossip
         self._sequencer = sequencer
         self._batcher = batcher
-        self._ingress = commands.ingress
+        self._commands, self._ingress = commands, commands.ingress
         self._engine = commands.engine
         self._engine.set_clock(time.next_unique_us)
         self._table = machine.table
@@ -132,6 +149,8 @@ class CommandLeader:
         """The version of the permissions against which the queued jobs were last checked."""
         self._ticket = 0
         """The fetch from the disk for which the first job waits."""
+        self._queued_reads = 0
+        """The length of the fetch queue when `run` began. Commands do not wait for those records."""
         self._now = 0
         """The requests' tick, as of the last `tick`."""
         self._ran_at = 0
@@ -207,6 +226,7 @@ class CommandLeader:
             self._executor.skips_log = True
             self._is_executor_idle = self._executor.is_idle
             self._confirmed.clear()
+            self._commands.expect_cold_writes(False)
             self._sequencer.share()
 
     def _cancel(self) -> None:
@@ -225,7 +245,7 @@ class CommandLeader:
         origin = self._origins.get(message.origin)
         if origin is None:
             origin = self._origins[message.origin] = _Origin(node_id)
-        origin.heard_at = now
+        origin.note_frame(node_id, message.batch_id, now)
         if not origin.admit(message.batch_id, message.floor):
             self._handle_duplicate(origin, message, now)
             return
@@ -260,10 +280,16 @@ class CommandLeader:
         else:
             job.cancelled, job.heard_at = job.cancelled or message.cancel, now
             if unlogged is not None and job.is_blocked and not job.cancelled:
-                self._transport.send(origin.node_id, encode_outcome(job.origin, job.batch_id, 0, 0, unlogged[1]))
+                self._repeat_outcome(origin.node_id, encode_outcome(job.origin, job.batch_id, 0, 0, unlogged[1]))
             if job.cancelled and job.is_blocked and job is not self._executor.running:
                 self._executor.unblock(job)
                 self._refuse(job, Unexecuted.CANCELLED)
+
+    def _repeat_outcome(self, node_id: str, frame: bytes) -> None:
+        if node_id == self._raft.node_id:
+            self._on_local_outcomes(frame[FRAME_HEADER_BYTES:])
+        else:
+            self._transport.send(node_id, frame)
 
     def _refuse_all(self, status: int) -> None:
         self._refuse_jobs(lambda job: True, status)
@@ -276,10 +302,10 @@ class CommandLeader:
         origin = self._origins.get(job.origin)
         refusal = (job.executed if executed is None else executed, int(status))
         if origin is None:
-            self._on_local_refusal(job.batch_id, refusal[0], refusal[1])
+            self._on_local_refusal(job.origin, job.batch_id, refusal[0], refusal[1])
             return
         origin.jobs.pop(job.batch_id, None)
-        if origin.node_id != self._raft.node_id:
+        if job.origin != self._own_origin:
             if len(origin.refusals) >= MAX_REFUSALS:
                 origin.refusals = dict(list(origin.refusals.items())[MAX_REFUSALS // 2 :])
             origin.refusals[job.batch_id] = refusal
@@ -288,10 +314,10 @@ class CommandLeader:
         self._send_refusal(origin, job.origin, job.batch_id, refusal)
 
     def _send_refusal(self, origin: _Origin, origin_id: int, batch_id: int, refusal: tuple[int, int]) -> None:
-        if origin.node_id == self._raft.node_id:
-            self._on_local_refusal(batch_id, refusal[0], refusal[1])
+        if (member := origin.member_of(batch_id)) == self._raft.node_id:
+            self._on_local_refusal(origin_id, batch_id, refusal[0], refusal[1])
         else:
-            self._transport.send(origin.node_id, encode_refusal(origin_id, batch_id, refusal[0], refusal[1]))
+            self._transport.send(member, encode_refusal(origin_id, batch_id, refusal[0], refusal[1]))
 
     # -- outcomes ------------------------------------------------------------------------------------------------------
 
@@ -304,10 +330,10 @@ class CommandLeader:
             job = origin.jobs.get(batch_id)
             if job is not None and job.finished and first + count == job.executed:
                 del origin.jobs[batch_id]
-            if origin.node_id != self._raft.node_id:
-                self._transport.send(origin.node_id, encode_outcome(origin_id, batch_id, first, count, payload))
-                if not is_logged and batch_id in origin.seen:
-                    origin.unlogged[batch_id] = (first, b"" if count else payload)
+            if (member := origin.member_of(batch_id)) != self._raft.node_id:
+                self._transport.send(member, encode_outcome(origin_id, batch_id, first, count, payload))
+            if not is_logged and origin_id != self._own_origin and batch_id in origin.seen:
+                origin.unlogged[batch_id] = (first, b"" if count else payload)
 
     def _confirm(self, outcomes: bytes) -> None:
         """Release unlogged outcomes once no other leader can have existed at their time, and what they saw is applied.
@@ -344,7 +370,7 @@ class CommandLeader:
         for origin_id, batch_id, first, count, _ in split_outcomes(outcomes, (self._own_origin, *self._origins)):
             job = self._origins[origin_id].jobs.get(batch_id) if origin_id in self._origins else None
             if job is None and count and origin_id == self._own_origin:
-                self._on_local_refusal(batch_id, first, Status.NOT_LEADER)
+                self._on_local_refusal(origin_id, batch_id, first, Status.NOT_LEADER)
             elif job is not None and (count or (job.is_blocked and job is not self._executor.running)):
                 self._executor.unblock(job)
                 self._refuse(job, Status.NOT_LEADER, first)
@@ -359,7 +385,7 @@ class CommandLeader:
         sequencer = self._sequencer
         if sequencer.is_shared and not has_open_batch and not self.busy:
             return
-        can_propose = self._can_propose
+        can_propose, self._queued_reads = self._can_propose, len(self._table.fetch_queue)
         if self._paused is not None:
             if can_propose:
                 self._resume(self._paused, now)
@@ -425,8 +451,9 @@ class CommandLeader:
             self._refuse(executor.dropped.pop(), Unexecuted.CANCELLED)
 
     def _continue(self, *, has_more: bool) -> None:
-        if self._table.fetch_queue:
+        if len(self._table.fetch_queue) > self._queued_reads:
             self._ticket = self._machine.disk_reader.request_fetch()
+            self._commands.expect_cold_writes(True)
         elif has_more:
             self._ingress.request_wake()
 
@@ -479,6 +506,11 @@ class CommandLeader:
             abandoned.update([job for job in origin.jobs.values() if is_gone or job.heard_at < silent_since])
         if abandoned:
             self._refuse_jobs(lambda job: job in abandoned, Status.NOT_LEADER)
+
+    def has_heard_from(self, origin_id: int) -> bool:
+        """Return whether a process has recently sent a batch. For a node of another shard, that is its only status."""
+        origin = self._origins.get(origin_id)
+        return origin is not None and self._now - origin.heard_at <= self._parameters.status_expiry_ticks
 
     def _is_gone(self, origin: _Origin, now: int, node_now: int) -> bool:
         if origin.node_id == self._raft.node_id or now - origin.heard_at <= self._parameters.status_expiry_ticks:

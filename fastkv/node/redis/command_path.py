@@ -1,7 +1,7 @@
 """The write path for Redis commands. Their entry carries their replies, so every node learns them from the log.
 
-This module adds what only Redis has: blocking commands, scripts, messages and tracked keys. `command_leader` is the
-leader's side.
+This module adds what only Redis has: blocking commands, scripts, messages, tracked keys, and *guests*, which are the
+batches of other shards' nodes. `command_leader` is the leader's side.
 """
 
 import heapq
@@ -18,9 +18,9 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import Listeners, NodeParameters, Transport
 from fastkv.node.redis.change_feed import ChangeFeed, Listener
 from fastkv.node.redis.command_leader import CommandLeader
-from fastkv.node.redis.pending_commands import BlockedCommand, PendingCommands
+from fastkv.node.redis.pending_commands import BlockedCommand, GuestAttempt, PendingCommands
 from fastkv.node.requests.auth_guard import AuthGuard
-from fastkv.node.requests.pending_batch import BLOCKED, NEVER, SENT, BatchState
+from fastkv.node.requests.pending_batch import BLOCKED, DONE, NEVER, SENT, Attempt, BatchState
 from fastkv.node.requests.write_path import BY_AGE, WritePath
 from fastkv.raft import Raft
 from fastkv.support.invariants import require
@@ -28,14 +28,9 @@ from fastkv.wire.commands import Execute, decode_refusal, encode_execute
 
 _MS: Final = 1_000_000
 RETRY_MS: Final = 20
-SHORT_COMMAND_BYTES: Final = 6 << 10
-"""The memory that every client may use for a blocked command: enough for about ten keys."""
+GUEST_COPIES: Final = 20
+"""The memory of a blocked command from another shard, as a multiple of its size."""
 TOO_MANY_KEYS: Final = b"too many keys to wait for on this node; pass fewer, or raise limits.memory_bytes"
-
-
-def _excess_bytes(pending: PendingCommands) -> int:
-    """Return what a batch takes from the budget for long blocked commands."""
-    return max(0, pending.memory_bytes - SHORT_COMMAND_BYTES) if isinstance(pending, BlockedCommand) else 0
 
 
 class CommandPath(WritePath[PendingCommands]):
@@ -69,6 +64,8 @@ class CommandPath(WritePath[PendingCommands]):
         self.is_delaying = False
         """Whether the open batch waits for entries, so that further requests need not wake the node."""
         self._blocked: dict[int, BlockedCommand] = {}
+        self._guests: dict[int, dict[int, PendingCommands]] = {origin: {}}
+        """By their origin and its ID for them. This node's own origin is listed too, but has none."""
         self.blocked_limit_bytes = 0
         """For long blocked commands. The leader keeps them too, and cannot disconnect the clients of another node."""
         self._blocked_bytes = 0
@@ -132,7 +129,7 @@ class CommandPath(WritePath[PendingCommands]):
         blocked = BlockedCommand(batch, self._withdraw)
         blocked.timeout_ns = self._clock() + timeout_ms * _MS if timeout_ms else 0
         blocked.memory_bytes = memory_bytes
-        self._blocked_bytes += _excess_bytes(blocked)
+        self._blocked_bytes += blocked.excess_bytes
         self._ingress.request_wake()
         if self._blocked_bytes > self.blocked_limit_bytes:
             batch.fail(Status.INVALID_REQUEST, TOO_MANY_KEYS)
@@ -140,6 +137,54 @@ class CommandPath(WritePath[PendingCommands]):
         else:
             self._queue(blocked)
         return blocked
+
+    def create_guest(self, batch: CommandBatch, guest: GuestAttempt, *, may_block: bool) -> PendingCommands:
+        """Return a guest for `add_guest`."""
+        pending = BlockedCommand(batch, self._withdraw) if may_block else PendingCommands(batch)
+        if isinstance(pending, BlockedCommand):
+            pending.memory_bytes = GUEST_COPIES * len(pending.data)
+        pending.guest = guest
+        return pending
+
+    def add_guest(self, pending: PendingCommands, outcomes: list[bytes], *, is_first: bool) -> int:
+        """Continue a guest after its `outcomes` in the applied entries. Return the status if this node cannot."""
+        guest, raft = pending.guest, self._raft
+        assert guest is not None
+        if self._ingress.refuse_writes:
+            return int(self._ingress.refuse_writes)
+        if not raft.leader or guest.term > raft.term or not self._machine.capabilities.is_known:
+            return Status.NO_LEADER
+        is_full = self._nbytes > 0 and self._nbytes + pending.nbytes > self._parameters.waiting_limit_bytes
+        if is_full or self._blocked_bytes + pending.excess_bytes > self.blocked_limit_bytes:
+            return Status.OVERLOADED
+        self._count(pending)
+        self._blocked_bytes += pending.excess_bytes
+        self._guests.setdefault(guest.origin, {})[guest.batch_id] = pending
+        self._last_id += 1
+        pending.attempt = Attempt(self._last_id, guest.term, raft.leader, pending.answered)
+        pending.attempt.has_gap, pending.deadline = guest.has_gap, NEVER        # its node decides how long to wait
+        self._move(pending, SENT)
+        self._ingress.request_wake()
+        if isinstance(pending, BlockedCommand) and pending.has_blocked:
+            pending.attempt.repeat_at = self._now + self._parameters.request_timeout_ticks
+            self._wait(pending)
+        for each in outcomes:
+            self.deliver(each)
+        if pending.state is not DONE and guest.term < self._applied_term:
+            self._settle(pending)
+        elif pending.state is not DONE:
+            self._send(pending, is_first=is_first)
+        return 0
+
+    def drop_guest(self, pending: PendingCommands) -> None:
+        """Stop following a guest, which the leader may still execute."""
+        if pending.state is not DONE:
+            self._finish(pending)
+
+    @property
+    def settled_index(self) -> int:
+        """An entry up to which all outcomes have been delivered, or 0."""
+        return 0 if self._effects.outcomes else self._machine.applied_index
 
     def _withdraw(self, pending: PendingCommands) -> None:
         """Send the cancellation when the node next runs."""
@@ -160,8 +205,12 @@ class CommandPath(WritePath[PendingCommands]):
 
     def _finish(self, pending: PendingCommands, status: int = 0) -> None:
         super()._finish(pending, status)
+        if (guest := pending.guest) is not None:
+            del self._guests[guest.origin][guest.batch_id]
+            if not self._guests[guest.origin]:
+                del self._guests[guest.origin]
         if isinstance(pending, BlockedCommand):
-            self._blocked_bytes -= _excess_bytes(pending)
+            self._blocked_bytes -= pending.excess_bytes
             if pending.on_end is not None:
                 pending.on_end(status)
 
@@ -235,6 +284,8 @@ class CommandPath(WritePath[PendingCommands]):
         message = Execute(
             self._origin, attempt.batch_id, attempt.term, floor, skip, pending.stamp, cancel, pending.data
         )
+        if (guest := pending.guest) is not None:
+            message.origin, message.batch_id, message.floor = guest.origin, guest.batch_id, guest.floor
         if pending.attempt.leader == self._raft.node_id:
             self._leader.receive(pending.attempt.leader, message, self._now)
             return True
@@ -263,7 +314,7 @@ class CommandPath(WritePath[PendingCommands]):
     def handle_reply(self, batch_id: int, status: int, body: bytes) -> None:
         """Handle an EXECUTE_REPLY. Raises ValueError if it is invalid."""
         if status == Status.OK:
-            pending = self._find(batch_id)
+            pending = self._find(self._origin, batch_id)
             if pending is not None and pending.batch.is_tracked:
                 # A client's cache must reflect its own write, so this node has to apply that before it replies.
                 deliver = partial(self._deliver_copy, body)
@@ -272,8 +323,7 @@ class CommandPath(WritePath[PendingCommands]):
                 self.deliver(body)
             return
         origin, executed, status = decode_refusal(status, body)
-        if origin == self._origin:
-            self.handle_refusal(batch_id, executed, status)
+        self.handle_refusal(origin, batch_id, executed, status)
 
     def _deliver_copy(self, outcomes: bytes, status: int = 0) -> None:
         """Deliver outcomes after a read round. They are final even if that has failed."""
@@ -288,21 +338,25 @@ class CommandPath(WritePath[PendingCommands]):
                 self.deliver(applied)
         for channel, message, sharded, index in messages:
             self._on_message(channel, message, sharded, index)
-            if not sharded and self._raft.leader_state is not None and self._applied_term == self._raft.term:
-                self._relay(channel, message)
+            if self._raft.leader_state is not None and self._applied_term == self._raft.term:
+                self._relay(channel, message, sharded)
         if self._machine.applied_term != self._applied_term:
             self._follow_term()
 
-    def _find(self, batch_id: int) -> PendingCommands | None:
+    def _find(self, origin: int, batch_id: int) -> PendingCommands | None:
+        if origin != self._origin:
+            return self._guests[origin].get(batch_id) if origin in self._guests else None
         pending = self._active.get(batch_id)
         return self._blocked.get(batch_id) if pending is None else pending
 
     def deliver(self, outcomes: bytes) -> None:
         """Pass the replies in encoded outcomes to this node's waiters."""
-        for _, batch_id, first, count, payload in split_outcomes(outcomes, (self._origin,)):
-            pending = self._find(batch_id)
+        for origin, batch_id, first, count, payload in split_outcomes(outcomes, self._guests):
+            pending = self._find(origin, batch_id)
             if pending is None or first != pending.answered:
                 continue        # a copy, or the log has yet to deliver the replies before these
+            if pending.guest is not None and first + count > pending.count:
+                continue        # its node has given two batches the same ID
             if pending.scripts and pending.attempt.term == self._scripts_term:
                 self._known_scripts.update(pending.scripts)
             if not count:
@@ -313,7 +367,7 @@ class CommandPath(WritePath[PendingCommands]):
             pending.batch.deliver(payload, first, count)
             self._answered(pending, count)
             if pending.refusal is not None:
-                self.handle_refusal(batch_id, pending.refusal[0], pending.refusal[1])
+                self.handle_refusal(origin, batch_id, pending.refusal[0], pending.refusal[1])
 
     def _track(self, pending: PendingCommands, first: int, count: int) -> None:
         """Track the declared keys of requests, if a snapshot may have left no footprints."""
@@ -328,13 +382,18 @@ class CommandPath(WritePath[PendingCommands]):
             return
         pending.data, pending.has_blocked = payload[8:], True
         pending.attempt.repeat_at = self._now + self._parameters.request_timeout_ticks
+        if pending.on_block is not None:
+            pending.on_block()
+        self._wait(pending)
+
+    def _wait(self, pending: BlockedCommand) -> None:
         pending.deadline = 0
         self._move(pending, BLOCKED)
         self._check_blocked(pending)
 
-    def handle_refusal(self, batch_id: int, executed: int, status: int) -> None:
+    def handle_refusal(self, origin: int, batch_id: int, executed: int, status: int) -> None:
         """Handle the leader's refusal of the requests after the first `executed`."""
-        pending = self._find(batch_id)
+        pending = self._find(origin, batch_id)
         if pending is None:
             return
         if executed > pending.answered:
@@ -349,6 +408,9 @@ class CommandPath(WritePath[PendingCommands]):
             self.refused(pending, status)
 
     def _retry(self, pending: PendingCommands, not_before: int) -> None:
+        if pending.guest is not None:       # its own node makes the next attempt
+            self._fail(pending, Unexecuted.CANCELLED)
+            return
         if pending.state is BLOCKED:
             pending.deadline = 0
         super()._retry(pending, not_before)
@@ -436,7 +498,7 @@ class CommandPath(WritePath[PendingCommands]):
             return
         self.ingress.queue.check_invariants()
         batches = [*self._unsent, *self._attempts()]
-        require(self._blocked_bytes == sum(map(_excess_bytes, batches)), "the size of blocked commands is their sum")
+        require(self._blocked_bytes == sum([each.excess_bytes for each in batches]), "blocked commands add up")
         for pending in batches:
             is_listed = self._blocked.get(pending.attempt.batch_id) is pending
             require((pending.state is BLOCKED) == is_listed, "blocked ones are listed")

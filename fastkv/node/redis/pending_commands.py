@@ -1,9 +1,20 @@
 """What a node records about a batch of Redis requests, in addition to the state of every `PendingBatch`."""
 
 from collections.abc import Callable
+from typing import Final
 
 from fastkv._core.redis.encoding.requests import CommandBatch
 from fastkv.node.requests.pending_batch import DONE, PendingBatch
+
+SHORT_COMMAND_BYTES: Final = 6 << 10
+"""The memory that every client may use for a blocked command: enough for about ten keys."""
+
+
+class GuestAttempt:
+    """The only attempt of a batch that a node of another shard has sent, by that node's numbers."""
+
+    def __init__(self, origin: int, batch_id: int, term: int, floor: int, has_gap: bool) -> None:
+        self.origin, self.batch_id, self.term, self.floor, self.has_gap = origin, batch_id, term, floor, has_gap
 
 
 class PendingCommands(PendingBatch):
@@ -19,6 +30,12 @@ class PendingCommands(PendingBatch):
         """(executed requests, status), until the replies of those requests have arrived."""
         self.scripts: list[bytes] | None = None
         """The names of the scripts whose sources the first frame carried."""
+        self.guest: GuestAttempt | None = None
+
+    @property
+    def excess_bytes(self) -> int:
+        """What it takes from the budget for long blocked commands."""
+        return 0
 
     @property
     def frame_bytes(self) -> int:
@@ -44,6 +61,11 @@ class BlockedCommand(PendingCommands):
         """The RESP for its client if it is cancelled, instead of nil."""
         self.on_end: Callable[[int], object] | None = None
         """Receives its failure, or OK if it was executed."""
+        self.on_block: Callable[[], object] | None = None
+
+    @property
+    def excess_bytes(self) -> int:
+        return max(0, self.memory_bytes - SHORT_COMMAND_BYTES)
 
     @property
     def is_blocked(self) -> bool:

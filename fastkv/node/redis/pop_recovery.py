@@ -53,9 +53,10 @@ class PopRecovery:
         *,
         gossip: Gossip,
         run: str,
+        is_guest_running: Callable[[int], bool],
     ) -> None:
         self._parameters, self._raft, self._machine = parameters, raft, machine
-        self._ingress, self._gossip = ingress, gossip
+        self._ingress, self._gossip, self._is_guest_running = ingress, gossip, is_guest_running
         self._copies, self._old_copies = ingress.engine.copies, ingress.engine.kept_pops
         self._sink = CallbackSink(outbox, _reraise)
         self._name = _name_of(parameters.node_id, run)
@@ -194,7 +195,7 @@ class PopRecovery:
             self._missed_since.clear()
             return
         running = {self._name, *(name for name, _ in self._running_peers())}
-        holders = {holder.to_bytes(8, "little") for holder in self._copies.holders}
+        holders = {each.to_bytes(8, "little") for each in self._copies.holders if not self._is_guest_running(each)}
         missed = [(RECOVER, holder) for holder in sorted(holders.difference(map(_holder_named, running)))]
         missed += [(kept_pops.RECOVER, name) for name in sorted(self._old_copies.holders - running)]
         self._missed_since = {command: self._missed_since.get(command, self._now) for command in missed}
@@ -209,10 +210,14 @@ def _has_record(command: Command) -> bool:
 
 
 def _log_loss(command: Command, reason: str) -> None:
-    db, *_ = decode_list(command[3])
+    log_loss(decode_list(command[3])[0][0], reason)
+
+
+def log_loss(db: int, reason: str) -> None:
+    """Report that a pop without a copy could not be undone."""
     log.error(
         "elements that were popped from a key in database %d for a disconnected client may be lost, because pushing "
-        "them back failed: %s", db[0], reason,
+        "them back failed: %s", db, reason,
     )  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from fastkv._core.log.entry import join_batches
 from fastkv._core.state.apply import Table
+from fastkv.kv.read_ahead import SLICE_BYTES, WARM_ENTRIES
 from fastkv.kv.state_machine import StateMachine
 from fastkv.model.raft_log_types import Segment
 from fastkv.node.clocks.cluster_time import ClusterTime
@@ -61,7 +62,16 @@ class Applier:
     def enqueue(self, segments: list[Segment]) -> None:
         """Queue committed segments, and apply as many as possible."""
         self.committed.extend(_joined(segments, self._machine.table))
+        self.read_ahead()
         self.apply_pending()
+
+    def read_ahead(self) -> None:
+        """While entries need the disk, fetch for later ones. The uncommitted ones are being replicated meanwhile."""
+        ahead, raft = self._machine.read_ahead, self._raft
+        if ahead.entries_left:
+            ahead.examine(self.committed)
+            if ahead.next_index > raft.commit_index and not self._installer.restarting:
+                ahead.examine(raft.log.slice(ahead.next_index, SLICE_BYTES, WARM_ENTRIES))
 
     @property
     def can_apply(self) -> bool:
@@ -88,6 +98,8 @@ class Applier:
             self._raft.applied(machine.applied_index)
             if was_applying:
                 machine.disk_reader.serve_deferred()
+        if committed:
+            self.read_ahead()
         self.update_pause()
 
     def update_pause(self) -> None:

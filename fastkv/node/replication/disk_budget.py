@@ -32,7 +32,10 @@ NEXT_SEGMENT: Final = 1 << 62
 PEAK_INTERVALS: Final = 60
 """The allocation stays at its peak for this many status intervals."""
 AMPLE_BYTES: Final = 4096 * MIB
-"""With this much free beside the reserve, the disk is measured less often, because that takes the GIL many times."""
+"""With this much free beside the reserve, only the next checkpoint is allocated. The disk is also measured less often,
+because that takes the GIL many times.
+"""
+STEP_BYTES: Final = 32 * MIB
 UNLIMITED: Final = DiskUsage(1 << 60, 1 << 60, 0, 0, 0)
 
 
@@ -131,6 +134,15 @@ class DiskBudget:
             return DiskState.DISK_FULL
         return DiskState.DISK_SHORT if self._is_short(usage) else DiskState.DISK_FREE
 
+    def _is_ample(self, usage: DiskUsage) -> bool:
+        return usage.free_bytes > self.reserve_bytes + AMPLE_BYTES
+
+    def _next_checkpoint_bytes(self) -> int:
+        """Return what a checkpoint of all pages and of the new data adds to the file, rounded up to a step."""
+        usage = self.usage
+        nbytes = usage.store_bytes + 2 * self._machine.checkpointer.growth_bytes - usage.reusable_bytes
+        return max(0, -(-nbytes // STEP_BYTES)) * STEP_BYTES
+
     def _allocate(self, wanted_bytes: int, standing_bytes: int, now: int) -> None:
         """Keep at least `wanted_bytes` allocated. The size changes in steps, because that delays the log's syncs."""
         before = self._allocated_bytes
@@ -138,6 +150,8 @@ class DiskBudget:
             ahead_bytes = 0 if self.state != DiskState.DISK_FREE else max(0, wanted_bytes - standing_bytes)
             self._allocated_bytes = wanted_bytes + ahead_bytes // 2
             self._peak_until = now + PEAK_INTERVALS * self._interval_ticks
+        if self._is_ample(self.usage):
+            self._allocated_bytes = min(self._allocated_bytes, standing_bytes + self._next_checkpoint_bytes())
         if self._allocated_bytes > before + MIB or self.state != DiskState.DISK_FREE:
             self._measure_at = min(self._measure_at, self._measured_at + 1)
         self.measure(now)
@@ -145,7 +159,7 @@ class DiskBudget:
     def measure(self, now: int) -> None:
         """Request a measurement if the last one is old."""
         if now >= self._measure_at and self._disk is not None:
-            is_ample = self._disk.usage.free_bytes > self.reserve_bytes + AMPLE_BYTES
+            is_ample = self._is_ample(self._disk.usage)
             wait_ticks = 2 * self._interval_ticks if is_ample else max(1, self._interval_ticks // 4)
             self._measured_at, self._measure_at = now, now + wait_ticks
             log_bytes = 0 if self.state >= DiskState.DISK_FULL else min(self.limit_bytes, self._allocated_bytes) // 2

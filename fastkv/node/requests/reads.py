@@ -221,7 +221,7 @@ class ReadPath:
         self._deadline = arrival_deadline
         if is_done:
             return None
-        if machine.table.fetch_queue:
+        if batch.has_cold_reads:
             return self._raft.applied_index, batch, deadline, machine.disk_reader.request_fetch()
         return self._raft.applied_index + 1, batch, deadline, 0
 

@@ -61,7 +61,10 @@ class WatchFilter(NamedTuple):
     """Whether each event includes the previous record."""
     causes: int = 1 << Cause.CHANGED | 1 << Cause.DELETED | 1 << Cause.EXPIRED
     notifications: int = 0
-    """If not 0, the watch gets keyspace notifications instead of changes: one bit for each selected `KeyEvent`."""
+    """If not 0, the watch gets keyspace notifications instead of changes: one bit for each selected `KeyEvent`.
+
+    Without any `causes`, it gets all of them, and also the changes that have none, as the event SILENT.
+    """
 
     def new_group(self) -> WatchGroup:
         """Create a group that collects the events of this filter."""

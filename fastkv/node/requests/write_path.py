@@ -98,9 +98,7 @@ class WritePath[Batch: PendingBatch]:
 
     def _accept(self, pending: Batch) -> bool:
         """Take responsibility for a batch, which the caller routes or queues. Return False if it was refused."""
-        self._accepted += 1
-        pending.number, pending.stamp = self._accepted, self._guard.stamp
-        self._nbytes += pending.nbytes
+        self._count(pending)
         status: int = self._ingress.refuse_writes
         if not status and 0 < pending.nbytes < self._nbytes and self._nbytes > self._parameters.waiting_limit_bytes:
             status = Status.OVERLOADED
@@ -108,6 +106,11 @@ class WritePath[Batch: PendingBatch]:
             self._fail(pending, status)
             return False
         return True
+
+    def _count(self, pending: Batch) -> None:
+        self._accepted += 1
+        pending.number, pending.stamp = self._accepted, self._guard.stamp
+        self._nbytes += pending.nbytes
 
     def _move(self, pending: Batch, state: BatchState) -> None:
         """Change a batch's state, and the table that holds it. The caller adds to and takes from `_unsent`."""
@@ -236,10 +239,14 @@ class WritePath[Batch: PendingBatch]:
         """Settle the attempts of earlier terms. The replies in the applied entries must have been delivered."""
         self._applied_term = self._machine.applied_term
         for pending in self._attempts():
-            if pending.attempt.term < self._applied_term and pending.attempt.has_gap:
-                self._fail(pending, Status.OUTCOME_UNKNOWN)
-            elif pending.attempt.term < self._applied_term:
-                self._retry(pending, 0)
+            if pending.attempt.term < self._applied_term:
+                self._settle(pending)
+
+    def _settle(self, pending: Batch) -> None:
+        if pending.attempt.has_gap:
+            self._fail(pending, Status.OUTCOME_UNKNOWN)
+        else:
+            self._retry(pending, 0)
 
     # -- timeouts and failures -----------------------------------------------------------------------------------------
 

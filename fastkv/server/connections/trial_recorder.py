@@ -1,7 +1,4 @@
-"""Starts and ends a node's `Trial`, adds what its counters and connections show, and keeps the record in a file.
-
-Requests on keys are never inspected: a timer reads the counters that the metrics need anyway.
-"""
+"""Starts and ends a node's `Trial`, adds what the counters of scripts show, and keeps the record in a file."""
 
 import asyncio
 import logging
@@ -12,14 +9,11 @@ import orjson
 
 from fastkv._core.internal_key import split_key
 from fastkv.api.binary.server import BinaryServer
-from fastkv.api.http import HttpServer
-from fastkv.api.redis.client_info import shown
-from fastkv.api.redis.server import RedisServer
-from fastkv.api.redis.session import Session
+from fastkv.api.redis.all_shards import table as all_shards
 from fastkv.service.diagnostics.fields import Json
 from fastkv.service.node_service import NodeService
 from fastkv.service.reports.request_metrics import REDIS_ROWS
-from fastkv.service.shards.trial import MAX_HOSTS, Finding, TrialRecord, describe_client
+from fastkv.service.shards.trial import Finding, TrialRecord
 from fastkv.support.fsync import write_durably
 from fastkv.wire.shards import ACTIVE
 
@@ -31,25 +25,6 @@ SAVE_COUNTS_S = 30.0
 """How long higher counts may stay unsaved. A new kind of finding is saved with the next sample."""
 BEFORE_INIT = "(opened before init)"
 
-HTTP_ROUTES = {
-    "get": "GET /kv/{key}",
-    "wait": "GET /kv/{key}?wait=",
-    "put": "PUT /kv/{key}",
-    "delete": "DELETE /kv/{key}",
-    "incr": "POST /kv/{key}",
-    "append": "POST /kv/{key}?append=true",
-    "txn": "POST /txn",
-    "elements": "GET /elements/{key}",
-    "element_edit": "POST /elements/{key}",
-    "groups": "GET /groups/{key}",
-}
-"""The routes that a shard forwards, by their label in the metrics."""
-REDIS_COMMANDS = {
-    **dict.fromkeys(("scan", "keys", "dbsize", "randomkey", "flushdb", "flushall", "sync"), Finding.REDIS_KEYSPACE),
-    **dict.fromkeys(("script", "function"), Finding.REDIS_CODE),
-    **dict.fromkeys(("publish", "pubsub"), Finding.REDIS_PUBLISH),
-}
-
 Totals = Counter[tuple[Finding, str]]
 """Counts by finding and example."""
 
@@ -57,20 +32,15 @@ Totals = Counter[tuple[Finding, str]]
 class TrialRecorder:
     """The trial of one node."""
 
-    def __init__(
-        self, directory: Path, service: NodeService, binary: BinaryServer, redis: RedisServer, http: HttpServer
-    ) -> None:
+    def __init__(self, directory: Path, service: NodeService, binary: BinaryServer) -> None:
         self._path = directory / TRIAL_FILE
         self._service = service
         self._trial = service.trial
         self._binary = binary
-        self._redis = redis
-        self._http = http
         self._stored = _read(self._path)
         """The record from before a restart. The log's replay may pass through other states before it is needed."""
         self._totals = Totals()
         """The counters at the last sample."""
-        self._counted_sessions: set[int] = set()
         self._task: asyncio.Task[None] | None = None
         self._closing = asyncio.Event()
         service.diagnostics.sources["trial"] = self._report
@@ -99,15 +69,11 @@ class TrialRecorder:
         trial, stored = self._trial, self._stored
         trial.record = stored if stored is not None and stored.deployment == deployment else TrialRecord(deployment)
         self._totals = self._read_totals()
-        self._counted_sessions.clear()
         self._binary.trial_requests.note_open_clients()
         for wanted in self._service.watches.filters():
             if not wanted.notifications and wanted.end is not None:
                 (db, start), (end_db, end) = split_key(wanted.start), split_key(wanted.end)
                 trial.note_range(Finding.WATCH, start, end if end_db == db else b"", BEFORE_INIT)
-        for session in self._redis.connections.values():
-            if session.subscriber.notification_bytes:
-                trial.note(Finding.REDIS_NOTIFICATIONS, f"{_describe(session)} {BEFORE_INIT}")
         if self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run())
 
@@ -124,39 +90,15 @@ class TrialRecorder:
         before, self._totals = self._totals, self._read_totals()
         for (finding, example), count in (self._totals - before).items():
             self._trial.note(finding, example, count)
-        for session in self._redis.connections.values():
-            self._note_session(session)
-        record.slot_readers = sorted(self._trial.slot_readers.union(record.slot_readers))[:MAX_HOSTS]
 
     def _read_totals(self) -> Totals:
         totals = Totals()
-        for (op, _), count in self._http.requests.totals.items():
-            if op in HTTP_ROUTES:
-                totals[Finding.HTTP_KEY, HTTP_ROUTES[op]] += count
-        for (name, _), count in self._redis.stats.outcomes().items():
-            if name in REDIS_COMMANDS:
-                totals[REDIS_COMMANDS[name], name.upper()] += count
         for row, count in enumerate(self._service.activity.script_calls):
-            if count and (name := REDIS_ROWS[row]) in REDIS_COMMANDS:
-                totals[REDIS_COMMANDS[name], f"{name.upper()} in a script"] += count
+            if count and (name := REDIS_ROWS[row]) in all_shards.NAMES:
+                totals[Finding.REDIS_ALL_KEYS, f"{name.upper()} in a script"] += count
         for script, count in self._service.scripts.cross_slot_calls.items():
             totals[Finding.REDIS_SCRIPT, f"script {script.decode()}"] += count
         return totals
-
-    def _note_session(self, session: Session) -> None:
-        if session.id in self._counted_sessions or not session.state.used_db:
-            return
-        self._counted_sessions.add(session.id)
-        if session.info.on_cluster_port:
-            self._trial.note_key_host(session.info.host)
-        else:
-            self._trial.note(Finding.REDIS_CLIENT, _describe(session))
-
-    def on_disconnect(self, session: Session) -> None:
-        """Count a Redis session that has ended."""
-        if self._trial.record is not None:
-            self._note_session(session)
-        self._counted_sessions.discard(session.id)
 
     # -- the file ------------------------------------------------------------------------------------------------------
 
@@ -170,7 +112,7 @@ class TrialRecorder:
             self._sample()
             if (record := self._trial.record) is None:
                 continue
-            kinds = record.deployment, len(record.counts), len(record.key_hosts), len(record.slot_readers)
+            kinds = record.deployment, len(record.counts)
             if kinds != saved_kinds or loop.time() >= due_at or is_last:
                 encoded = orjson.dumps(record.to_json())
                 if encoded != saved and await self._save(encoded):
@@ -184,11 +126,6 @@ class TrialRecorder:
             log.warning("cannot write %s, retrying in %g s: %s", self._path, SAVE_COUNTS_S, error)
             return False
         return True
-
-
-def _describe(session: Session) -> str:
-    library = shown(session.info.library)
-    return f"{library} {describe_client(session.info.peer, session.caller.name)}".lstrip()
 
 
 def _read(path: Path) -> TrialRecord | None:

@@ -3,8 +3,8 @@
 import asyncio
 import ssl
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
 from fastkv._core.codes import Opcode, Status
@@ -67,6 +67,14 @@ class _PatientRetry(RetryState):
         return False
 
 
+class _ImpatientRetry(RetryState):
+    """Gives up on a node that answers nothing, but leaves it to the caller to send a write again."""
+
+    @property
+    def safe_to_resend(self) -> bool:
+        return True
+
+
 _RouteKey = tuple[str, Caller | None, bytes]
 """The shard, the user and the credentials. A user that is removed and created again has another `Caller`."""
 
@@ -74,6 +82,8 @@ _RouteKey = tuple[str, Caller | None, bytes]
 @dataclass(slots=True, eq=False)
 class _Route:
     cluster: Cluster
+    shard: Shard | None = None
+    """The description from which the endpoints were parsed."""
     was_denied: bool = False
     """Whether the shard may have revoked the connection's user, which only a new connection could undo."""
     requests: int = 0
@@ -124,25 +134,28 @@ class ShardForwarder:
         self._routes: dict[_RouteKey, _Route] = {}
         route_bytes = ROUTE_BYTES + (TLS_BYTES if encryption else 0)
         self._max_routes = MemoryBudget.of(config.limits.memory_bytes).client_bytes // route_bytes
-        self._idle: OrderedDict[_RouteKey, asyncio.TimerHandle] = OrderedDict()
-        """The timers that close the routes without requests, oldest first."""
+        self._idle: OrderedDict[_RouteKey, float] = OrderedDict()
+        """The routes without requests and when to close each, oldest first. A timer for each would slow requests."""
+        self._sweep: asyncio.TimerHandle | None = None
         self._closing: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
     async def request(self, identity: Identity, shard: Shard, frame: Frame) -> tuple[int, int, bytes]:
         """Return the status, flags and body of the response. Raise OutcomeUnknown, or another error if not done."""
-        retry_type = _PatientRetry if frame.may_be_slow else RetryState
+        retry_type = _PatientRetry if frame.may_be_slow else _ImpatientRetry if frame.timeout_s else RetryState
         retry = retry_type(writes=frame.writes, idempotent=frame.is_idempotent)
-        timeout_s = self._timeout_s * (SLOW_TIMEOUTS if frame.may_be_slow else 1)
-        async with self._using(identity, shard) as route:
+        timeout_s = frame.timeout_s or self._timeout_s * (SLOW_TIMEOUTS if frame.may_be_slow else 1)
+        with await self._use(identity, shard) as route:
             deadline = route.cluster.deadline(timeout_s)
-            reply = await route.cluster.request_with_retries(deadline, frame.opcode, frame.body, retry, db=frame.db)
+            reply = await route.cluster.request_with_retries(
+                deadline, frame.opcode, frame.body, retry, db=frame.db, at_once=frame.is_batch
+            )
             route.was_denied |= reply.status == Status.PERMISSION_DENIED
         return reply.status, reply.flags, reply.body
 
     async def follow(self, identity: Identity, shard: Shard, body: bytes, on_part: Callable[[bytes], bool]) -> None:
         """See `Forwarder`."""
-        async with self._using(identity, shard) as route:
+        with await self._use(identity, shard) as route:
             await route.cluster.connect()
             end = await _subscribe(await route.cluster.connected(), body, on_part)
             if end is None:
@@ -153,17 +166,21 @@ class ShardForwarder:
             await route.find_working_node()
             raise WatchEnded("the request was interrupted; retry")
 
-    @asynccontextmanager
-    async def _using(self, identity: Identity, shard: Shard) -> AsyncIterator[_Route]:
-        """Keep the route of an identity to a shard open."""
+    async def _use(self, identity: Identity, shard: Shard) -> AbstractContextManager[_Route]:
+        """Return a context that keeps the route of an identity to a shard open."""
         key = shard.name, identity.caller if identity.is_user else None, identity.forwarded_credentials
         tls = None if key in self._routes else await self._tls_for(identity, shard)
         if self._is_closed:
             raise Unavailable("this node is shutting down")
         route = self._routes.get(key) or self._open(key, tls)
-        route.cluster.endpoints = list(map(Address.parse, shard.addresses))
+        if route.shard is not shard:
+            route.shard, route.cluster.endpoints = shard, list(map(Address.parse, shard.addresses))
+        return self._using(key, route, identity)
+
+    @contextmanager
+    def _using(self, key: _RouteKey, route: _Route, identity: Identity) -> Iterator[_Route]:
         route.requests += 1
-        self._end_idling(key)
+        self._idle.pop(key, None)
         try:
             yield route
         except ClientClosed:
@@ -173,8 +190,24 @@ class ShardForwarder:
         finally:
             route.requests -= 1
             if not route.requests and not self._is_closed:
-                idle_s = 0 if route.was_denied else IDLE_S
-                self._idle[key] = asyncio.get_running_loop().call_later(idle_s, self._drop, key)
+                self._begin_idling(key, route)
+
+    def _begin_idling(self, key: _RouteKey, route: _Route) -> None:
+        if route.was_denied:
+            self._drop(key)
+            return
+        self._idle[key] = asyncio.get_running_loop().time() + IDLE_S
+        if self._sweep is None:
+            self._drop_idle()
+
+    def _drop_idle(self) -> None:
+        loop, self._sweep = asyncio.get_running_loop(), None
+        while self._idle and self._sweep is None:
+            key, closes_at = next(iter(self._idle.items()))
+            if closes_at <= loop.time():
+                self._drop(key)
+            else:
+                self._sweep = loop.call_at(closes_at, self._drop_idle)
 
     async def _tls_for(self, identity: Identity, shard: Shard) -> ClientTls | None:
         encryption, files = self._encryption, self._config.tls
@@ -218,13 +251,9 @@ class ShardForwarder:
         count = len(self._routes)
         return count < MIN_ROUTES or (count < self._max_routes and self._connections().borrow())
 
-    def _end_idling(self, key: _RouteKey) -> None:
-        if (timer := self._idle.pop(key, None)) is not None:
-            timer.cancel()
-
     def _drop(self, key: _RouteKey) -> None:
         route = self._routes.pop(key)
-        self._end_idling(key)
+        self._idle.pop(key, None)
         if len(self._routes) >= MIN_ROUTES:
             self._connections().give_back()
         task = asyncio.get_running_loop().create_task(route.cluster.close())

@@ -54,6 +54,11 @@ class Guest(NamedTuple):
     caller: Caller
     address: str
     db: int
+    name: bytes
+    """Its name in CLIENT LIST and in the slow log."""
+    is_for_one_shard: bool
+    credentials: bytes = b""
+    """What it has authenticated with, for other shards."""
 
 
 UNRESTRICTED = Caller()

@@ -1,12 +1,21 @@
 """One shard as a client of this node sees it. The shard checks that client's permissions itself."""
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
-from fastkv.errors import FastKVError, ProtocolError, Unavailable, error_for
+from fastkv.errors import (
+    FastKVError,
+    OutcomeUnknown,
+    ProtocolError,
+    Unauthenticated,
+    Unavailable,
+    Unsupported,
+    error_for,
+)
 from fastkv.model.shard_map import Shard
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.requests.key_value import KeyValueService
@@ -14,9 +23,14 @@ from fastkv.service.requests.results import Failure, Page, WriteResult, decode_w
 from fastkv.service.shards.local import result_of
 from fastkv.service.shards.service import ShardService
 from fastkv.wire.client import decode_write_result, encode_scan_request
+from fastkv.wire.forwarded_commands import BatchResponse, ForwardedBatch, Mode
 from fastkv.wire.http import HttpPart, HttpRequest
 from fastkv.wire.requests import Delete, DeleteRange, Range, encode_write, scan_request
-from fastkv.wire.shards import Ask, Description
+from fastkv.wire.shards import Ask, Description, Part, encode_part, is_unknown_ask
+
+REDIS_TIMEOUT_S = 3600.0
+"""How long a shard that keeps serving may take for its part of a Redis command, such as a flush."""
+PROBE_INTERVAL_S = 1.0
 
 IdempotencyKey = tuple[int, int]
 _KINDS: dict[int, int] = {Opcode.DELETE: Kind.ENTRY_DELETE, Opcode.DELETE_RANGE: Kind.ENTRY_DELETE_RANGE}
@@ -33,6 +47,12 @@ class Frame(NamedTuple):
     """Whether a write may be sent again after it got no response."""
     may_be_slow: bool = False
     """Whether a working node may need more than a request timeout for it."""
+    timeout_s: float = 0
+    """If positive, it replaces the request timeout. Unless `may_be_slow`, the caller can then find out the outcome, so
+    it gets OutcomeUnknown as soon as the node seems lost.
+    """
+    is_batch: bool = False
+    """Whether it has all requests of this iteration of the event loop, so that it need not wait for others."""
 
 
 class Forwarder(Protocol):
@@ -113,10 +133,14 @@ class RemoteAccess:
     def _connections(self) -> Forwarder:
         if self._forwarder is None:
             raise Unavailable("this node cannot connect to other shards")
+        if self._identity.caller.revoked:       # this node must not vouch for it
+            raise Unauthenticated("the user, its password or its token was removed; log in again")
         return self._forwarder
 
     async def _request(self, frame: Frame) -> tuple[int, int, bytes]:
         status, flags, body = await self._connections().request(self._identity, self._shard, frame)
+        if status == Status.INVALID_REQUEST and is_unknown_ask(body.decode(errors="replace")):
+            raise Unsupported("its node runs release 0.6, which takes no Redis commands from other shards; upgrade it")
         if status not in (Status.OK, Status.KEY_NOT_FOUND):
             raise _error_of(status, b"" if status == Status.PRECONDITION_FAILED else body)
         return status, flags, body
@@ -144,6 +168,31 @@ class RemoteAccess:
         frame = Frame(opcode, command, request.db or 0, writes=True, is_idempotent=once is not None)
         status, flags, body = await self._request(frame)
         return decode_write(request, status, bool(flags & FrameFlag.CREATED), *decode_write_result(body))
+
+    async def send_commands(self, batch: ForwardedBatch, timeout_s: float) -> BatchResponse:
+        """Forward Redis requests."""
+        writes = batch.mode is not Mode.READS
+        frame = Frame(Opcode.SHARD, batch.encode(), writes=writes, timeout_s=timeout_s, is_batch=True)
+        _, _, body = await self._request(frame)
+        try:
+            return BatchResponse.decode(body)
+        except ValueError as error:
+            raise OutcomeUnknown(f"invalid response to Redis commands: {error}") from None
+
+    async def run_redis(self, part: Part, words: Sequence[bytes], db: int, *, writes: bool) -> bytes:
+        """Execute the shard's part of a Redis command, and return its reply. Wait as long as the shard serves reads."""
+        body = bytes([Ask.REDIS_COMMAND]) + encode_part(part, words)
+        frame = Frame(Opcode.SHARD, body, db, writes=writes, may_be_slow=True, timeout_s=REDIS_TIMEOUT_S)
+        request = asyncio.create_task(self._request(frame))
+        try:
+            while not (await asyncio.wait([request], timeout=PROBE_INTERVAL_S))[0]:
+                await self.describe()
+        except FastKVError as error:
+            if not request.done():
+                raise (OutcomeUnknown(f"it stopped responding: {error}") if writes else error) from None
+        finally:
+            request.cancel()
+        return request.result()[2]
 
     async def send_http(self, request: HttpRequest, *, writes: bool, may_be_slow: bool) -> HttpPart:
         """Forward an HTTP request, and return its first part."""

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Protocol
 
-from fastkv.errors import CursorExpired, FastKVError, Moved, NoSlots, Unavailable, WrongCluster
+from fastkv.errors import CursorExpired, FastKVError, Moved, NoSlots, Timeout, Unavailable, WrongCluster
 from fastkv.model.shard_map import ALL_SLOTS, Shard, format_slots, resolve
 from fastkv.service.cross_shard.access import Access
 from fastkv.service.shards.local import LocalShard
@@ -50,9 +50,14 @@ class Coverage[T]:
         self._learned: dict[str, Shard] = {}
         """The newest claim of each shard that a description has named."""
         self._failures: dict[str, FastKVError] = {}
+        self._timeout_s: float | None = None
 
-    async def run(self, patience_s: float) -> dict[str, FastKVError]:
-        """Return the error of each shard that was not covered. Wait up to `patience_s` for moving slots."""
+    async def run(self, patience_s: float, timeout_s: float | None = None) -> dict[str, FastKVError]:
+        """Return the error of each shard that was not covered. Wait up to `patience_s` for moving slots.
+
+        `timeout_s` shortens the wait for a shard that is down.
+        """
+        self._timeout_s = timeout_s
         loop = asyncio.get_running_loop()
         await self._visit_owners()
         deadline = loop.time() + patience_s
@@ -101,7 +106,11 @@ class Coverage[T]:
 
     async def _describe(self, access: Access) -> Description:
         """Describe a shard, and learn about the others from it."""
-        found = await access.describe()
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                found = await access.describe()
+        except TimeoutError:
+            raise Timeout("timed out waiting for a node that has a leader; see `fastkv shard status`") from None
         if found.role == RESTORED:
             raise NoSlots
         local = self._local

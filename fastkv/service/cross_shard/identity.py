@@ -7,6 +7,8 @@ from fastkv.service.access.principal import Caller
 
 VOUCHED = "Vouched "
 """Starts the credentials in which a node names a user. They are valid only with the certificate of a shard's node."""
+VOLUNTARY = "Voluntary "
+"""Precedes a password that must be checked although clients need none, because a Redis client has chosen that user."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,6 +17,8 @@ class Identity:
 
     caller: Caller
     credentials: bytes = field(repr=False)
+    by_password: Caller | None = None
+    """The caller for these very credentials, if `caller` outlives their rotation."""
 
     @property
     def is_user(self) -> bool:
@@ -23,9 +27,13 @@ class Identity:
 
     @property
     def needs_vouching(self) -> bool:
-        """Whether only this shard can verify the user: a certificate cannot be passed on, and a login is local."""
+        """Whether only this shard can verify the user: a certificate cannot be passed on, and a login is local.
+
+        Likewise, only this node knows that a Redis client has logged in before its password was rotated.
+        """
         is_login = logins.is_login(self.credentials.decode("latin-1"))
-        return self.is_user and (is_login or not self.credentials)
+        is_rotated = self.by_password is not None and self.by_password.revoked
+        return self.is_user and (is_login or is_rotated or not self.credentials)
 
     @property
     def forwarded_credentials(self) -> bytes:

@@ -8,10 +8,10 @@ from fastkv._core.codes import Consistency
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.operations import KeyAccess
 from fastkv.config import NodeConfig
-from fastkv.errors import Moved, PermissionDenied, Unavailable
+from fastkv.errors import FastKVError, Moved, PermissionDenied, Unavailable
 from fastkv.model.shard_map import ALL_SLOTS, Shard, slot_of_range
 from fastkv.service.cross_shard.access import Access, Forwarder, LocalAccess, RemoteAccess
-from fastkv.service.cross_shard.coverage import Coverage
+from fastkv.service.cross_shard.coverage import Action, Coverage
 from fastkv.service.cross_shard.deletion import RangeDeletion
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.cross_shard.scan import PageMerge, remaining_range
@@ -25,6 +25,8 @@ from fastkv.wire.requests import Range
 
 MAX_UNMERGED_PAGES = 16
 """The pages that a node reads from shards concurrently, for all scans together."""
+MAX_LARGE_RESULTS = 4
+"""The same for results that only the limit on a Redis reply bounds."""
 
 
 class CrossShardService:
@@ -40,6 +42,7 @@ class CrossShardService:
         self._forwarder = forwarder
         self._patience_s = config.limits.request_timeout_ms / 1000
         self._unmerged_pages = asyncio.Semaphore(MAX_UNMERGED_PAGES)
+        self._large_results = asyncio.Semaphore(MAX_LARGE_RESULTS)
 
     def local_access(self, identity: Identity) -> Access:
         """Return a client's access to this cluster."""
@@ -79,7 +82,15 @@ class CrossShardService:
         for name, error in (await coverage.run(self._patience_s)).items():
             deletion.tally_of(name).error = error
 
-    async def scan(self, identity: Identity, request: Range) -> Page:
+    async def cover[T](
+        self, identity: Identity, action: Action[T], timeout_s: float, *, is_large: bool
+    ) -> dict[str, FastKVError]:
+        """Run an action on all shards, and return the error of each that was not covered; see `Coverage.run`."""
+        turn = self._large_results if is_large else None
+        coverage = Coverage(self._local, self._topology, partial(self.access, identity), action, ALL_SLOTS, turn)
+        return await coverage.run(timeout_s, timeout_s)
+
+    async def scan(self, identity: Identity, request: Range, timeout_s: float | None = None) -> Page:
         """Read a page of all shards. Raise FastKVError, which names the shard, unless each of them has responded."""
         caller, db = identity.caller, request.db or 0
         if not may_read(caller, request.start, request.end, db):
@@ -92,7 +103,7 @@ class CrossShardService:
         merge = PageMerge(rest or request, shard_count)
         access_to = partial(self.access, identity)
         coverage = Coverage(self._local, self._topology, access_to, merge, slots, self._unmerged_pages)
-        for name, error in (await coverage.run(self._patience_s)).items():
+        for name, error in (await coverage.run(timeout_s or self._patience_s, timeout_s)).items():
             raise type(error)(f"cannot read shard {name}: {error}")
         return merge.page()
 

@@ -5,6 +5,10 @@ from typing import NamedTuple
 from fastkv._core.frontend.replies import Sink
 from fastkv._core.redis.encoding.requests import ClientFlag, CommandBatch, Watches
 
+NO_SLOT = -1
+MANY_SLOTS = -2
+"""As in `_core/state/shards/slots.pxd`."""
+
 
 class CommandRequest(NamedTuple):
     """One command or, if `watches` is not None, a transaction. A command is its name followed by its arguments."""
@@ -22,11 +26,15 @@ class CommandRequest(NamedTuple):
     """Whether its reads do not count for LRU eviction."""
     ticket: tuple[int, int] | None = None
     """The holder and the ticket under which the cluster keeps what it pops. Needs protocol version 12."""
+    slot: int = NO_SLOT
+    """The slot of its keys, which selects the shard."""
+    scope: int = 0
+    """SPANS_SHARDS or ASSUMES_ONE_CLUSTER, unless it is only for this cluster."""
 
     def add_to(self, batch: CommandBatch, sink: Sink, request_id: int) -> None:
         """Append the request to a batch."""
         client_id, tracking_flags = self.tracking
-        flags = ClientFlag.NO_TOUCH * self.no_touch
+        flags = ClientFlag.NO_TOUCH * self.no_touch | self.scope
         batch.add(
             sink, request_id, self.commands, db=self.db, protocol=self.protocol, flags=flags | tracking_flags,
             client_id=client_id, label=self.label, watches=self.watches, ticket=self.ticket,

@@ -35,18 +35,21 @@ class RedisCommands:
         if batch is None:
             done(_refused(ingress.refusal(False)))
             return
-        sink = self._sink_of(caller)
-        request.add_to(batch, sink, sink.expect(_deliver(done)))
+        self.add(batch, caller, request, done)
         if stale:
             ingress.serve_stale(batch)
 
     def write(self, caller: Caller, request: CommandRequest, done: Done) -> None:
         """Execute a request that may write."""
-        ingress, sink = self._ingress, self._sink_of(caller)
-        if (batch := ingress.open_writes()) is not None:
-            request.add_to(batch, sink, sink.expect(_deliver(done)))
+        if (batch := self._ingress.open_writes()) is not None:
+            self.add(batch, caller, request, done)
         else:
-            done(_refused(ingress.refusal(True)))
+            done(_refused(self._ingress.refusal(True)))
+
+    def add(self, batch: CommandBatch, caller: Caller, request: CommandRequest, done: Done) -> None:
+        """Add a request to an open batch, which may be one for another shard."""
+        sink = self._sink_of(caller)
+        request.add_to(batch, sink, sink.expect(_deliver(done)))
 
 
 def _refused(status: int) -> Failure:

@@ -148,6 +148,11 @@ class TxnResult:
         self.dropped = dropped
         """Whether this is a retry of an applied transaction, of which only `revision` is still available."""
 
+    @property
+    def nbytes(self) -> int:
+        """The size of the encoded results."""
+        return self._end - self._start
+
     def __iter__(self) -> Iterator[StepResult]:
         steps = self._txn.then if self.succeeded else self._txn.otherwise
         results = locate_results(self._encoded, self._start, self._end)
@@ -218,13 +223,13 @@ class Events:
             record, prev = decode_record(encoded[record_at:at]), decode_record(encoded[prev_at:record_at])
             yield Event(Cause(cause), revision, db, encoded[key_at:prev_at], record, prev)
 
-    def notifications(self) -> Iterator[tuple[int, int, bytes]]:
-        """Yield (`KeyEvent`, database, key) for a watch of keyspace notifications."""
+    def notifications(self) -> Iterator[tuple[int, int, int, bytes]]:
+        """Yield (revision, `KeyEvent`, database, key) for a watch of keyspace notifications."""
         encoded, at = self._encoded, 0
         while at < len(encoded):
-            event, db, key_bytes, _, _, _, _ = _EVENT.unpack_from(encoded, at)
+            event, db, key_bytes, _, _, _, revision = _EVENT.unpack_from(encoded, at)
             at += _EVENT.size + key_bytes
-            yield event, db, encoded[at - key_bytes : at]
+            yield revision, event, db, encoded[at - key_bytes : at]
 
 
 class Leases:

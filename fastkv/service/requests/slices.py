@@ -5,6 +5,7 @@ The slice shrinks by the time that the rest of the iteration takes, including th
 """
 
 import asyncio
+import gc
 import threading
 import time
 from collections import deque
@@ -76,16 +77,42 @@ def run_in_slices(work: Iterator[None], first_steps: int = SMALL_STEPS) -> None:
             return
 
 
-def release_in_slices[T](items: list[T]) -> None:
+def release_in_steps[T](items: list[T]) -> Iterator[None]:
     """Shorten a long list that is no longer needed. Freeing all its items at once could not pause."""
+    while len(items) > CHUNK_ITEMS:
+        del items[-CHUNK_ITEMS:]
+        yield
 
-    def work() -> Iterator[None]:
-        while len(items) > CHUNK_ITEMS:
-            del items[-CHUNK_ITEMS:]
-            yield
 
+def release_in_slices[T](items: list[T]) -> None:
+    """Run `release_in_steps` in the background."""
     if len(items) > CHUNK_ITEMS:
-        run_in_slices(work(), 1)
+        run_in_slices(release_in_steps(items), 1)
+
+
+class _FullCollections:
+    """Postpones the garbage collector's visits of all objects, which cannot pause, while some work holds millions."""
+
+    NEVER = (1 << 31) - 1
+
+    def __init__(self) -> None:
+        self._holders: set[object] = set()
+        self._thresholds = gc.get_threshold()
+
+    def suspend(self, holder: object) -> None:
+        """Collect only young objects until `holder` calls `resume`."""
+        self._holders.add(holder)
+        gc.set_threshold(*self._thresholds[:2], self.NEVER)
+
+    def resume(self, holder: object) -> None:
+        """End the suspension of `holder`, if it has one."""
+        if holder in self._holders:
+            self._holders.remove(holder)
+            if not self._holders:
+                gc.set_threshold(*self._thresholds)
+
+
+full_collections = _FullCollections()
 
 
 def map_in_chunks[T](

@@ -4,6 +4,8 @@
 * `local`: this cluster's record, description and log
 * `remote`: the polls and messages for one other shard; `topology`: what they add up to
 * `announcer`: makes all nodes learn a change now, and waits for them
+* `change_streams`: follows the changes of the other shards' keys; `change_log`: reports this shard's to them
+* `receivers`: counts the other shards' subscribers; `listening`: which of them need all shard channels
 * `changes`: the operator's changes of the record
 * `standby`: replays the source's log, and takes the slots over
 * `duties`: what the leader does without a request; `sweep`: deletes the keys of other shards

@@ -71,6 +71,11 @@ class LocalShard:
         return self._table.slots
 
     @property
+    def is_partial(self) -> bool:
+        """Whether this cluster is a shard that lacks some slots."""
+        return self.slots is not None and self.slots.is_partial
+
+    @property
     def leads(self) -> bool:
         """Whether this node may change the record."""
         return self._log.leads

@@ -63,6 +63,8 @@ class RemoteShard:
         """When a message for the shard was last lost."""
         self._reported_ns = 0
         """The same, as far as the shard knows."""
+        self._withheld_ns = 0
+        """When a shard channel's message was last withheld without a current description."""
 
     @property
     def problem(self) -> str:
@@ -84,6 +86,11 @@ class RemoteShard:
         """The description, if the last poll has succeeded."""
         return self.description if self.is_responding else None
 
+    @property
+    def is_listening(self) -> bool:
+        """Whether the shard needs the messages of all shard channels."""
+        return self.description is not None and self.description.cluster.name in self.description.listening_shards
+
     async def run(self, on_lost: Callable[[int], object]) -> None:
         """Poll and relay until cancelled. `on_lost` receives the number of messages that may not have arrived."""
         try:
@@ -98,6 +105,9 @@ class RemoteShard:
             try:
                 self._accept(await self.link.request(Ask.DESCRIPTION, self._own_claim()))
                 self._failure, self._responded_at = "", time.monotonic()
+                if self.is_listening:
+                    self._missed_ns = max(self._missed_ns, self._withheld_ns)
+                self._withheld_ns = 0
             except (FastKVError, ValueError) as error:
                 self._failure = str(error)
                 self._is_unavailable = isinstance(error, Unavailable)
@@ -130,6 +140,11 @@ class RemoteShard:
         self._messages.append(encoded)
         self.queued_bytes += len(encoded) + MESSAGE_OVERHEAD_BYTES
         self._has_messages.set()
+
+    def note_withheld(self) -> None:
+        """Record that a shard channel's message is not relayed. The shard may have begun to listen unnoticed."""
+        if self.current is None:
+            self._withheld_ns = time.monotonic_ns()
 
     def note_missed(self) -> None:
         """Record that a message may not reach the shard, which must then disconnect its subscribers."""

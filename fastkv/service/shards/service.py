@@ -13,6 +13,7 @@ from fastkv.config import NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError
 from fastkv.kv.auth import changes_of
+from fastkv.model.capabilities import Capabilities
 from fastkv.model.shard_map import Endpoints, ShardStage, field, resolve
 from fastkv.node import Node, NodeState
 from fastkv.node.cluster.admin import AdminCallback, SubmitAdmin
@@ -23,11 +24,15 @@ from fastkv.service.cluster.site_copies import SiteCopies
 from fastkv.service.requests.encoded import EncodedService
 from fastkv.service.requests.redis_commands import RedisCommands
 from fastkv.service.shards.announcer import Announcer
+from fastkv.service.shards.change_log import ChangeLog
+from fastkv.service.shards.change_streams import ChangeStreams
 from fastkv.service.shards.changes import Changes, Request
 from fastkv.service.shards.conflicts import Conflicts
 from fastkv.service.shards.duties import Duties
+from fastkv.service.shards.listening import Listening
 from fastkv.service.shards.local import LocalShard, stage_of
 from fastkv.service.shards.node_report import NodeReporter
+from fastkv.service.shards.receivers import Receivers
 from fastkv.service.shards.remote import Connect
 from fastkv.service.shards.site_users import SiteUsers
 from fastkv.service.shards.standby import Standby
@@ -68,7 +73,7 @@ class ShardService:
 
     def __init__(
         self, config: NodeConfig, node: Node, encoded: EncodedService, commands: RedisCommands, peers: PeerRequests,
-        connect: Connect, on_relayed: Callable[[bytes, bytes], None], on_missed: Callable[[int], None],
+        connect: Connect, on_relayed: Callable[[bytes, bytes, bool], None], on_missed: Callable[[int], None],
         list_nodes: Callable[[], dict[Endpoints, bool]],
     ) -> None:  # fmt: skip
         self._node: NodeState = node
@@ -84,10 +89,14 @@ class ShardService:
         self.site_users = SiteUsers(node, node.sites, node.guard, local, self.users, peers, self._wake)
         self._conflicts = Conflicts(node, node.sites, local, topology, peers)
         self.announcer = Announcer(config.node_id, self.describe, topology, connect)
+        self.receivers = Receivers(topology, peers.spawn)
+        self.listening = Listening(node.peers, local, topology, self.announcer, peers.spawn, self.expire_description)
         self._reporter = NodeReporter(config, node, table, node.shard, node.guard, checkpointer, connect, self._wake)
         self._changes = Changes(node, table, local, topology, self.users, self._sites, connect)
         self._standby = Standby(table, node.shard, node.time, local, topology, connect)
         self._duties = Duties(node, node.shard, local, topology, self._standby, Sweep(table, local, commands))
+        self._change_log = ChangeLog(local, node.watches, encoded, table, self._wake)
+        self.streams = ChangeStreams(topology, connect, peers.spawn, config.limits.request_timeout_ms / 1000)
         self._task: asyncio.Task[None] | None = None
         self._description = b""
         self._description_until = 0.0
@@ -144,6 +153,11 @@ class ShardService:
         """This shard's name, or an empty string if the cluster is not sharded."""
         return "" if self.local.slots is None else self.local.name
 
+    @property
+    def common_capabilities(self) -> Capabilities:
+        """What all other shards can do."""
+        return self.users.common_capabilities
+
     def label(self, response: dict[str, Any]) -> dict[str, Any]:
         """Return a response that covers only this cluster, with the field `shard` if the cluster is one."""
         return {"shard": self.name, **response} if self.name else response
@@ -173,6 +187,7 @@ class ShardService:
             is_unsubscribing=local.is_unsubscribing,
             protocol_version=self._versions.cluster,
             has_other_sites=bool(self._sites.sites),
+            listening_shards=self.listening.shards,
         )
 
     def summarize(self) -> list[dict[str, Any]]:
@@ -295,6 +310,8 @@ class ShardService:
 
         if ask == Ask.NODE:
             self._spawn(self._report_node(caller, body[1:], deliver))
+        elif ask == Ask.CHANGES and caller.has_permission("backup"):
+            self._spawn(self._change_log.answer(body[1:], deliver))
         elif ask in (Ask.CURRENT_DESCRIPTION, Ask.USERS, Ask.ENTRIES, Ask.LACKING_SITES):
             self._encoded.confirm(confirmed)
         else:
@@ -346,6 +363,6 @@ class ShardService:
         if ask == Ask.MISSED:
             self._on_missed(int.from_bytes(body[:8], "little"))
             return Status.OK, b""
-        for channel, message in decode_messages(body):
-            self._on_relayed(channel, message)
+        for message in decode_messages(body):
+            self._on_relayed(*message)
         return Status.OK, b""

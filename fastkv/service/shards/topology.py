@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from fastkv.model.capabilities import capabilities_of
 from fastkv.model.shard_map import MAX_SHARDS, Shard, descendants, resolve
 from fastkv.node import NodeState
 from fastkv.node.cluster.sites import Sites
@@ -41,6 +42,8 @@ class Topology:
         self._callers: dict[bytes, tuple[Shard, float]] = {}
         """The claims of the shards that poll this node and when they expire, by their encoded form."""
         self._waiters: dict[asyncio.Event, None] = {}      # ordered, so that a simulation can be repeated
+        self.on_update: list[Callable[[], None]] = []
+        """Called when `remotes` or their addresses may have changed."""
 
     def update(self) -> None:
         """Follow the record and the latest descriptions."""
@@ -68,6 +71,11 @@ class Topology:
                 remote = RemoteShard(link, record.deployment, self.current_claim, self.update)
                 self.remotes[shard.name], self._tasks[shard.name] = remote, self._spawn(remote.run(self._count_lost))
             self.remotes[shard.name].link.addresses = self.addresses_of(shard.name)
+        self._notify()
+
+    def _notify(self) -> None:
+        for callback in self.on_update:
+            callback()
 
     def in_own_site(self, shard: Shard) -> Shard:
         """Return a shard with only its nodes in this node's site."""
@@ -150,12 +158,21 @@ class Topology:
             del self._waiters[waiter]
             timer.cancel()
 
-    def publish(self, channel: bytes, message: bytes) -> None:
-        """Relay a message to the other shards."""
-        encoded = encode_message(channel, message) if self.remotes else b""
+    @property
+    def relays_shard_channels(self) -> bool:
+        """Whether this shard, and each that has responded, can pass on the messages of shard channels."""
+        found = [each.description for each in self.remotes.values() if each.description is not None]
+        others = (capabilities_of(each.protocol_version) for each in found)
+        return all(each.relayed_shard_channels for each in (self._node.capabilities, *others))
+
+    def publish(self, channel: bytes, message: bytes, sharded: bool, *, to_all: bool = False) -> None:
+        """Relay a message to the other shards. That of a shard channel goes to those that listen, unless `to_all`."""
+        encoded = b""
         for remote in self.remotes.values():
-            if remote.queued_bytes < self._queue_bytes and not remote.problem:
-                remote.publish(encoded)
+            if sharded and not to_all and not (remote.is_listening and self.relays_shard_channels):
+                remote.note_withheld()
+            elif remote.queued_bytes < self._queue_bytes and not remote.problem:
+                remote.publish(encoded := encoded or encode_message(channel, message, sharded))
             else:
                 self._count_lost(1)
                 remote.note_missed()
@@ -177,3 +194,4 @@ class Topology:
         self.others = self.nearby = []
         for name in list(self.remotes):
             self._drop(name)
+        self._notify()

@@ -1,6 +1,6 @@
 """Streams LMDB's compacting copy of the store directly to a client's socket, without a temporary file.
 
-A thread opens one read transaction and verifies the store at that transaction, which also gives the size of the copy.
+A thread shares the read transaction of the newest checkpoint, and verifies that, which also gives the copy's size.
 LMDB then writes the copy to a pipe, which is spliced to the socket; no byte passes through the interpreter. The
 checksum is not known in advance, so the state hash identifies the copy. Only some receivers can verify that, and a page
 may be corrupted during a long transfer. So the last byte is withheld until the pages have been verified again.
@@ -23,17 +23,14 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from io import FileIO
-from pathlib import Path
-
-import lmdb
 
 from fastkv.codec.record import Record, decode_record
 from fastkv.errors import DamagedStore, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup.backup_format import StreamInfo as StreamInfo
-from fastkv.storage.lmdb.format import DATA_FILE, KIND
-from fastkv.storage.lmdb.verify import NO_LIMIT, StoreReport, raise_corrupt, verify
-from fastkv.storage.lmdb.views import StoreTrees, map_address
+from fastkv.storage.lmdb.format import KIND
+from fastkv.storage.lmdb.verify import StoreReport, raise_corrupt
+from fastkv.storage.lmdb.views import SharedReader, StoreTrees, map_address
 
 IDLE_TIMEOUT_S = 60.0
 """A stream is aborted if the client does not start the download within this time."""
@@ -75,7 +72,7 @@ class LmdbStream:
 
     def __init__(
         self,
-        environment: lmdb.Environment,
+        reader: SharedReader,
         post_to_loop: Callable[..., object],
         on_corrupt: Callable[[DamagedStore], None],
         ready: Callable[[LmdbStream, BaseException | None], None],
@@ -86,8 +83,7 @@ class LmdbStream:
         """The copy's meta record, key count, cluster and node ID. Set once the stream is ready."""
         self.on_end: Callable[[BaseException | None], None] = lambda error: None
         """Called once when a ready stream ends: with None on success, or StreamAborted, lmdb.Error or OSError."""
-        self._environment = environment
-        self._file = Path(environment.path()) / DATA_FILE
+        self._reader, self._file = reader.acquire(), reader.file
         self._on_corrupt = on_corrupt
         self._encoder: Encoder | None = None
         self._post_to_loop = post_to_loop
@@ -137,14 +133,14 @@ class LmdbStream:
         failure: BaseException | None = None
         announced = False
         try:
-            with self._environment.begin() as transaction:      # pins the pages while it is open
-                found = verify(self._file, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
-                self.info = self._describe(found)
-                announced = True
-                self._post_to_loop(self._ready, self, None)
-                self._copy(transaction, found)
+            found = self._reader.verify()
+            self.info = self._describe(found)
+            announced = True
+            self._post_to_loop(self._ready, self, None)
+            self._copy(found)
         except Exception as error:              # every error must reach the event loop
             failure = StreamAborted(self._abort_reason) if self._abort_reason else error
+        self._reader.release()
         if announced:
             self._post_to_loop(self._sent, failure)
         else:
@@ -159,7 +155,7 @@ class LmdbStream:
         nbytes = found.compacted_pages * found.page_bytes
         return StreamInfo(meta.applied_index, meta.applied_term, nbytes, meta.state_hash, KIND)
 
-    def _copy(self, transaction: lmdb.Transaction[bytes], found: StoreReport) -> None:
+    def _copy(self, found: StoreReport) -> None:
         try:
             receiver = self._receivers.get(timeout=IDLE_TIMEOUT_S)
         except queue.Empty:
@@ -167,19 +163,19 @@ class LmdbStream:
         if receiver is None:
             raise StreamAborted(self._abort_reason)
         if self._encoder is None:
-            last_byte = self._send_all_but_last_byte(transaction, receiver)
+            last_byte = self._send_all_but_last_byte(receiver)
             self._verify_again(found)
             receiver.sendall(last_byte)
         else:
             self._encode(self._encoder, found, receiver)
 
-    def _send_all_but_last_byte(self, transaction: lmdb.Transaction[bytes], receiver: socket.socket) -> bytes:
+    def _send_all_but_last_byte(self, receiver: socket.socket) -> bytes:
         read_end, write_end = os.pipe()
         with ThreadPoolExecutor(1, "splice") as pool, FileIO(write_end, "w") as sink:
             spliced = pool.submit(_splice, FileIO(read_end), receiver, self.info.nbytes - 1)
             with contextlib.suppress(PermissionError):      # a smaller pipe only takes more system calls
                 fcntl.fcntl(sink, fcntl.F_SETPIPE_SZ, CHUNK_BYTES)
-            self._environment.copyfd(sink.fileno(), compact=True, txn=transaction)
+            self._reader.environment.copyfd(sink.fileno(), compact=True, txn=self._reader.transaction)
         return spliced.result()
 
     def _verify_again(self, found: StoreReport) -> None:
@@ -223,14 +219,14 @@ class StreamRegistry:
         self._post_to_loop = post_to_loop
         self._streams: list[LmdbStream] = []
 
-    def begin(self, environment: lmdb.Environment, done: StreamDone) -> None:
-        """Start a stream of the newest checkpoint. `done` is called on the event loop with the stream or an error."""
+    def begin(self, reader: SharedReader, done: StreamDone) -> None:
+        """Start a stream of a checkpoint. `done` is called on the event loop with the stream or an error."""
         self._streams = [stream for stream in self._streams if stream.is_reading]
 
         def ready(stream: LmdbStream, error: BaseException | None) -> None:
             done(stream if error is None else None, error)
 
-        stream = LmdbStream(environment, self._post_to_loop, self._on_corrupt, ready)
+        stream = LmdbStream(reader, self._post_to_loop, self._on_corrupt, ready)
         self._streams.append(stream)
         stream.start()
 

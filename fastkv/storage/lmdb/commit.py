@@ -1,25 +1,22 @@
-"""Store commits that do not delay the log, and rollback of an interrupted commit at startup.
+"""Makes a series of LMDB transactions durable and atomic together, and rolls back an interrupted one.
 
-LMDB normally writes all pages of a commit together, syncs them, and then writes the meta page that activates them. The
-log's syncs would wait for all of that. So LMDB runs with `sync=False`, and `write_back` flushes its pages in chunks.
-But then the kernel may write the meta page first, and a power loss may leave a meta page whose data pages are missing.
-So a commit counts only once it is *confirmed*:
+LMDB keeps a transaction's pages in memory, writes them all at its commit, and syncs them before the meta page that
+activates them. The log's syncs would wait for all of that. So a checkpoint consists of small transactions, its *parts*,
+and LMDB runs with `sync=False`. The parts count only once the last one is *confirmed*:
 
-1. An undo record is written durably into the meta page that LMDB will overwrite. It has the transaction ID and the
-   page's previous meta.
+1. Before each part, the meta page that LMDB will overwrite gets its last confirmed meta back, and an undo record. That
+   has the part's transaction ID, and the same meta. The sync of this step also flushes the previous part.
 2. LMDB commits. The undo record and the new meta share one sector, which is written atomically.
-3. All pages are flushed in chunks, and synced.
-4. The undo record is erased durably. Only then is the commit reported.
+3. After the last part, the other meta page gets its confirmed meta back, and the file is synced.
+4. The undo record is erased durably. Only then is the checkpoint reported.
 
-If startup finds an undo record with the page's own transaction ID, it restores the previous meta. The file is then as
-if the process had crashed just before LMDB wrote the meta page, so LMDB's guarantee applies: a transaction never
-overwrites a page of the previous state. The log still has the entries of the lost commit.
+If startup finds an undo record with the page's own transaction ID, it restores that meta. So at any moment before step
+4, both meta pages lead to what they had before the first part. The pages of that state are intact, because a read
+transaction pins them. The log still has the entries of the lost checkpoint.
 """
 
 import os
 import struct
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import lmdb
@@ -27,7 +24,6 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import StorageError
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
-from fastkv.storage.write_back import Throttle, write_back
 from fastkv.support.fsync import NO_SPACE, SyncFailed, sync_file
 
 META_OFFSET = 16
@@ -47,39 +43,67 @@ _TRANSACTION_OFFSET = META_OFFSET + META_BYTES - 8
 assert UNDO_OFFSET + _UNDO.size <= SECTOR_BYTES
 
 
-def commit(
-    transaction: lmdb.Transaction[bytes],
-    fd: int,
-    throttle: Throttle,
-    urgent: Callable[[], bool],
-    on_written: Callable[[], object],
-) -> float:
-    """Durably commit a write transaction of an environment with `sync=False`. `fd` is its data file.
+class Commit:
+    """The parts of one checkpoint, in an environment with `sync=False`. `fd` is its data file.
 
-    `on_written` is called once LMDB has written the pages. If it raises an exception, the commit is never confirmed.
-    Return the seconds that the final syncs took, which are not throttled.
-    After lmdb.Error or OSError, nothing has changed. After SyncFailed, the outcome is unknown and the process must
-    exit.
+    A read transaction must pin the confirmed state, and no other may begin, until `confirm` or `roll_back` returns.
     """
-    number = transaction.id()
-    offset = number % META_PAGES * read_page_bytes(fd)
-    previous = os.pread(fd, META_BYTES, offset + META_OFFSET)
-    undo = _MAGIC + _TRANSACTION.pack(number) + previous
-    os.pwrite(fd, undo + _TRANSACTION.pack(xxh3_64_intdigest(undo)), offset + UNDO_OFFSET)
-    try:
-        sync_file(fd, data_only=True)
-    except SyncFailed as failure:
-        if failure.errno in NO_SPACE:       # a retry rewrites and syncs the whole undo record
-            raise OSError(failure.errno, failure.strerror) from failure
-        raise
-    transaction.commit()
-    on_written()
-    write_back(fd, throttle, urgent)
-    began = time.monotonic()
-    sync_file(fd, data_only=True)
-    os.pwrite(fd, bytes(_UNDO.size), offset + UNDO_OFFSET)
-    sync_file(fd, data_only=True)
-    return time.monotonic() - began
+
+    def __init__(self, fd: int) -> None:
+        self._fd, self._page_bytes = fd, read_page_bytes(fd)
+        self._confirmed = [os.pread(fd, UNDO_OFFSET, number * self._page_bytes) for number in range(META_PAGES)]
+        self.parts: list[int] = []
+        """The IDs of the transactions that LMDB has committed."""
+
+    def add(self, transaction: lmdb.Transaction[bytes]) -> None:
+        """Commit a part. Raises lmdb.Error or OSError, or SyncFailed, after which the process must exit."""
+        number = transaction.id()
+        previous = self._confirmed[number % META_PAGES]
+        undo = _MAGIC + _TRANSACTION.pack(number) + previous[META_OFFSET : META_OFFSET + META_BYTES]
+        self._write(number, previous + undo + _TRANSACTION.pack(xxh3_64_intdigest(undo)))
+        try:
+            sync_file(self._fd, data_only=True)
+        except SyncFailed as failure:
+            if failure.errno in NO_SPACE:       # a retry writes all pages again
+                raise OSError(failure.errno, failure.strerror) from failure
+            raise
+        transaction.commit()
+        self.parts.append(number)
+
+    def confirm(self) -> None:
+        """Make the parts count. After an exception, the outcome is unknown."""
+        last = self.parts[-1]
+        if len(self.parts) > 1:
+            self._write(last - 1, self._confirmed[(last - 1) % META_PAGES].ljust(SECTOR_BYTES, b"\0"))
+        sync_file(self._fd, data_only=True)
+        self._write(last, bytes(_UNDO.size), UNDO_OFFSET)
+        sync_file(self._fd, data_only=True)
+
+    def roll_back(self) -> None:
+        """Continue from the confirmed state. It gets the ID of the last part, which LMDB's lock file has by now."""
+        last = self.parts[-1]
+        try:
+            for number, page in enumerate(renumber_metas(max(self._confirmed, key=_transaction_of), last)):
+                self._write(number, page.ljust(SECTOR_BYTES, b"\0"))
+        except OSError as error:
+            raise StorageError(f"cannot roll back a failed checkpoint: {error}; restart the node") from error
+
+    def _write(self, transaction: int, content: bytes, offset: int = 0) -> None:
+        os.pwrite(self._fd, content, transaction % META_PAGES * self._page_bytes + offset)
+
+
+def _transaction_of(page: bytes) -> int:
+    return int(_TRANSACTION.unpack_from(page, _TRANSACTION_OFFSET)[0])
+
+
+def renumber_metas(page: bytes, transaction: int) -> list[bytes]:
+    """Return the starts of both meta pages for a file whose last commit has this meta page, and this ID."""
+    meta, pages = bytearray(page), []
+    for number in range(META_PAGES):
+        _TRANSACTION.pack_into(meta, 0, number)     # the page header starts with the page number
+        _TRANSACTION.pack_into(meta, _TRANSACTION_OFFSET, transaction - (transaction - number) % META_PAGES)
+        pages.append(bytes(meta))
+    return pages
 
 
 def confirmed_sector(sector: bytes) -> bytes:
@@ -88,25 +112,10 @@ def confirmed_sector(sector: bytes) -> bytes:
         return sector
     magic, number, previous, checksum = _UNDO.unpack_from(sector, UNDO_OFFSET)
     before: bytes = sector[:META_OFFSET] + previous + sector[META_OFFSET + META_BYTES : UNDO_OFFSET]
-    (current,) = _TRANSACTION.unpack_from(sector, _TRANSACTION_OFFSET)
     signed = sector[UNDO_OFFSET : UNDO_OFFSET + _UNDO.size - 8]
-    if magic != _MAGIC or number != current or checksum != xxh3_64_intdigest(signed):
+    if magic != _MAGIC or number != _transaction_of(sector) or checksum != xxh3_64_intdigest(signed):
         return sector
     return before + bytes(SECTOR_BYTES - UNDO_OFFSET)
-
-
-def frozen_meta_pages(fd: int, transaction: int) -> list[bytes]:
-    """Return both meta pages of a file whose last commit is this open transaction. Raises StorageError."""
-    page_bytes = read_page_bytes(fd)
-    meta = bytearray(os.pread(fd, UNDO_OFFSET, transaction % META_PAGES * page_bytes))
-    if _TRANSACTION.unpack_from(meta, _TRANSACTION_OFFSET) != (transaction,):
-        raise StorageError(f"transaction {transaction} is no longer in the store's meta pages")
-    pages = []
-    for number in range(META_PAGES):
-        _TRANSACTION.pack_into(meta, 0, number)     # the page header starts with the page number
-        _TRANSACTION.pack_into(meta, _TRANSACTION_OFFSET, transaction - (transaction - number) % META_PAGES)
-        pages.append(bytes(meta).ljust(page_bytes, b"\0"))
-    return pages
 
 
 def rollback_interrupted(store: Path) -> None:

@@ -10,6 +10,7 @@ durable and have the same state, so a crash may leave either one.
 import shutil
 import threading
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
@@ -28,11 +29,10 @@ from fastkv.storage.lmdb.format import (
     NAMED_DATABASES,
     encode_meta,
 )
-from fastkv.storage.lmdb.key_trees import KeyWriter
+from fastkv.storage.lmdb.part_writer import Databases, PartWriter
 from fastkv.storage.lmdb.prepare import create
 from fastkv.storage.lmdb.snapshot import READERS, reserve_lock_file
-from fastkv.storage.lmdb.verify import NO_LIMIT, verify
-from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
+from fastkv.storage.lmdb.verify import NO_LIMIT, MetaPage, verify
 from fastkv.support.fsync import sync_directory, sync_file
 
 CHUNK_BYTES = 4 << 20
@@ -75,8 +75,8 @@ class CompactCopy:
         reserve_lock_file(self._directory, READERS)
         create(self._directory)
         self._environment = lmdb.open(str(self._directory), map_size=map_bytes, max_dbs=NAMED_DATABASES, sync=False)
-        self._data, self._system_records, self._meta = (self._environment.open_db(name) for name in DATABASES)
-        with self._environment.begin(db=self._meta, write=True) as transaction:
+        self._databases = Databases(*map(self._environment.open_db, (*DATABASES, EXTENDED_TREE)))
+        with self._environment.begin(db=self._databases.meta, write=True) as transaction:
             transaction.put(IDENTITY_KEY, identity)
             transaction.put(META_KEY, encode_meta(StoreMeta()))
         self._checksums = StoreChecksums.compute(self._directory / DATA_FILE)
@@ -102,32 +102,33 @@ class CompactCopy:
         """Write what a checkpoint has changed in the part that is already copied."""
         position = self.position
         copied = partial(takewhile, lambda item: position is None or item[0] < position)
-        self._write(Changes(lambda: copied(changes.data()), changes.system_records, changes.urgent), meta)
+        self._write(replace(changes, data=lambda: copied(changes.data())), meta)
 
     def _write(self, changes: Changes, meta: StoreMeta) -> None:
-        environment = self._environment
-        assert environment is not None
-        with environment.begin(write=True) as transaction:
-            open_extended = partial(environment.open_db, EXTENDED_TREE, txn=transaction)
-            keys = KeyWriter(transaction, self._data, open_extended)
-            write_in_batches(keys.write, changes.data(), changes.urgent)
-            with transaction.cursor(self._system_records) as cursor:
-                write_in_batches(partial(write_entries, cursor), changes.system_records(), changes.urgent)
-            transaction.put(META_KEY, encode_meta(meta), db=self._meta)
+        assert self._environment is not None
+        writer = PartWriter(self._environment, self._databases, self._commit)
+        try:
+            writer.write(changes, meta)
+        finally:
+            writer.transaction.abort()      # unless it is committed
+
+    def _commit(self, transaction: lmdb.Transaction[bytes]) -> None:
+        transaction.commit()
         with self._checksums.file.open("rb") as file:
             self._checksums.follow_commit(file.fileno())
             sync_file(file.fileno())
 
     def start_verifying(self) -> None:
         """Check the complete copy against its state hash, on a thread. It may be written meanwhile."""
-        self._verifier = threading.Thread(target=self._verify, name="verify copy", daemon=True)
+        assert self._environment is not None
+        pinned = self._environment.begin(), self._checksums.meta
+        self._verifier = threading.Thread(target=self._verify, args=pinned, name="verify copy", daemon=True)
         self._verifier.start()
 
-    def _verify(self) -> None:
-        assert self._environment is not None
+    def _verify(self, transaction: lmdb.Transaction[bytes], meta: MetaPage) -> None:
         try:
-            with self._environment.begin() as transaction:
-                verify(self._directory / DATA_FILE, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
+            with transaction:
+                verify(self._directory / DATA_FILE, content_limit_bytes=NO_LIMIT, pinned=meta)
         except Exception as error:      # every error must reach the event loop
             self.fail(error)
         else:

@@ -18,6 +18,7 @@ from itertools import islice
 
 import lmdb
 
+from fastkv._core.state.store.lmdb_cursor import delete_keys
 from fastkv._core.state.store.lmdb_verify import child_digest
 from fastkv._core.state.store.mapped_tree import MappedTree
 from fastkv.storage.lmdb.page_filler import PageFiller
@@ -94,14 +95,13 @@ class TrieWriter:
 
     def __init__(self, cursor: lmdb.Cursor[bytes]) -> None:
         self._cursor = cursor
-        self._filler = PageFiller(cursor)
         last = cursor.key() if cursor.last() else ROOT
         self._next_number = FIRST_NUMBER if last.startswith(ROOT) else int.from_bytes(last[:8]) + 1
 
-    def put(self, items: list[tuple[bytes, bytes]]) -> None:
+    def put(self, items: list[tuple[bytes, bytes]], filler: PageFiller) -> None:
         """Write (internal key, record) pairs."""
         entries = [(ROOT + key if len(key) <= CHUNK_BYTES else self._add_links(key), record) for key, record in items]
-        self._filler.put(entries)
+        filler.put(self._cursor, entries)
 
     def _add_links(self, key: bytes) -> bytes:
         """Create the missing links that lead to a key, and return the key of its entry."""
@@ -117,7 +117,14 @@ class TrieWriter:
             node = child
         return node + last
 
-    def delete(self, key: bytes) -> None:
+    def delete(self, keys: list[bytes]) -> None:
+        """Delete those of the keys that exist."""
+        delete_keys(self._cursor, [ROOT + key for key in keys if len(key) <= CHUNK_BYTES])
+        for key in keys:
+            if len(key) > CHUNK_BYTES:
+                self._delete_long(key)
+
+    def _delete_long(self, key: bytes) -> None:
         """Delete a key if it exists, and the links that lead to nothing else."""
         cursor = self._cursor
         path: list[tuple[bytes, bytes]] = []        # each link, with the node that it leads to

@@ -23,7 +23,7 @@ KEY_COUNTS_KEY = b"K"
 """The system record of `_core/state/capacity/key_counts.pyx`, which a client-only installation cannot import."""
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
-CHECKSUMS_FILE = "checksums"
+CHECKSUMS_FILES = ("checksums-0", "checksums-1")
 CORRUPT_FILE = "corrupt.mdb"
 """An earlier DATA_FILE; see `offline.self_repair`."""
 DATABASES = (b"data", b"sessions", b"meta")

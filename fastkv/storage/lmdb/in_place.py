@@ -14,7 +14,7 @@ import lmdb
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.commit import read_page_bytes
 from fastkv.storage.lmdb.verify import read_free_pages
-from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
+from fastkv.storage.lmdb.write_batches import throttled_batches, write_entries
 from fastkv.support.fsync import disk_bytes
 
 log = logging.getLogger(__name__)
@@ -81,7 +81,8 @@ def _rewrite(transaction: lmdb.Transaction[bytes], tree: lmdb._Database, items: 
     second_pass = [item for number, item in enumerate(items) if number % 5 % 2]
     with transaction.cursor(tree) as cursor:
         for changes in ([(key, None) for key, _ in items], first_pass, second_pass):
-            write_in_batches(lambda *batch: write_entries(cursor, *batch), changes, urgent=lambda: False)
+            for written, deleted in throttled_batches(changes, urgent=lambda: False):
+                write_entries(cursor, written, deleted)
 
 
 class HolePuncher:

@@ -1,16 +1,17 @@
 """Presents the store's two trees of keys as one sorted map of internal keys.
 
 The `data` tree holds the short keys, those of database 0 with at most 511 bytes, exactly as in every earlier format.
-The `extended` tree holds all others. It is created when the first such key is written.
+The `extended` tree holds all others. A store of an earlier release may lack it until its first checkpoint.
 """
 
 import heapq
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import chain
 
 import lmdb
 
 from fastkv._core.internal_key import db0_range, internal_key, short_key
+from fastkv._core.state.store.lmdb_cursor import delete_keys
 from fastkv._core.state.store.mapped_tree import MappedTree
 from fastkv._core.state.store.write_batches import split_by_tree
 from fastkv.storage.lmdb.extended import TrieReader, TrieWriter
@@ -37,33 +38,19 @@ def read_keys(
 
 
 class KeyWriter:
-    """Writes internal keys in a write transaction. `open_extended()` returns that tree, and creates it if needed."""
+    """Writes internal keys to the two trees, in order, and in any number of transactions."""
 
-    def __init__(
-        self, transaction: lmdb.Transaction[bytes], data: lmdb._Database, open_extended: Callable[[], lmdb._Database]
+    def __init__(self, data: lmdb._Database, extended: lmdb._Database) -> None:
+        self._data, self._extended = data, extended
+        self._data_filler, self._extended_filler = PageFiller(), PageFiller()
+
+    def write(
+        self, transaction: lmdb.Transaction[bytes], written: list[tuple[bytes, bytes]], deleted: list[bytes]
     ) -> None:
-        self._transaction = transaction
-        self._data = transaction.cursor(data)
-        self._filler = PageFiller(self._data)
-        self._open_extended = open_extended
-        self._trie_writer: TrieWriter | None = None
-        self.count = 0
-        """The number of keys written or deleted."""
-
-    def write(self, written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:
         """Write (key, record) pairs, and delete keys."""
-        self.count += len(written) + len(deleted)
+        data, trie = transaction.cursor(self._data), TrieWriter(transaction.cursor(self._extended))
         short, others = split_by_tree(written)
-        self._filler.put(short)
-        if others:
-            self._trie().put(others)
-        for key in deleted:
-            if (user_key := short_key(key)) is None:
-                self._trie().delete(key)
-            elif self._data.set_key(user_key):
-                self._data.delete()
-
-    def _trie(self) -> TrieWriter:
-        if self._trie_writer is None:
-            self._trie_writer = TrieWriter(self._transaction.cursor(self._open_extended()))
-        return self._trie_writer
+        self._data_filler.put(data, short)
+        trie.put(others, self._extended_filler)
+        delete_keys(data, [user_key for key in deleted if (user_key := short_key(key)) is not None])
+        trie.delete([key for key in deleted if short_key(key) is None])

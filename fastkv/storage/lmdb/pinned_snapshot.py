@@ -5,15 +5,13 @@ sees it, with zeros in place of all other pages. Meanwhile the store can only gr
 """
 
 import os
-from pathlib import Path
 
-import lmdb
 from xxhash import xxh3_64
 
 from fastkv.kv.store import SnapshotGone, SnapshotInfo, StoreMeta
-from fastkv.storage.lmdb.commit import META_PAGES, frozen_meta_pages
+from fastkv.storage.lmdb.commit import META_PAGES, renumber_metas
 from fastkv.storage.lmdb.format import KIND
-from fastkv.storage.lmdb.verify import NO_LIMIT, verify
+from fastkv.storage.lmdb.views import SharedReader
 
 READ_BYTES = 1 << 20
 
@@ -21,13 +19,12 @@ READ_BYTES = 1 << 20
 class PinnedSnapshot:
     """A `kv.store.Snapshot`. Create it on a thread. Raises DamagedStore if the store is corrupt, or OSError."""
 
-    def __init__(self, environment: lmdb.Environment, path: Path) -> None:
-        self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        self._transaction: lmdb.Transaction[bytes] | None = None
+    def __init__(self, reader: SharedReader) -> None:
+        self._fd = os.open(reader.file, os.O_RDONLY | os.O_CLOEXEC)
+        self._reader = reader.acquire()
         try:
-            self._transaction = environment.begin()
-            self._metas = frozen_meta_pages(self._fd, self._transaction.id())
-            self._report = verify(path, content_limit_bytes=NO_LIMIT, transaction=self._transaction.id())
+            self._metas = renumber_metas(reader.meta_page, reader.meta.transaction)
+            self._report = reader.verify()
             self._nbytes = self._report.pages * self._report.page_bytes
             checksum, meta = xxh3_64(), self._report.meta or StoreMeta()
             for offset in range(0, self._nbytes, READ_BYTES):
@@ -52,15 +49,14 @@ class PinnedSnapshot:
         os.preadv(self._fd, [data], pages.start * page_bytes)
         for at, page in zip(range(0, len(data), page_bytes), pages, strict=True):
             if page < META_PAGES:
-                data[at : at + page_bytes] = self._metas[page]
+                data[at : at + page_bytes] = self._metas[page].ljust(page_bytes, b"\0")
             elif not self._report.is_used(page):
                 data[at : at + page_bytes] = bytes(page_bytes)
         return bytes(data[offset % page_bytes : max(0, end - pages.start * page_bytes)])
 
     def close(self) -> None:
-        """End the transaction. Idempotent."""
-        if self._transaction is not None:
-            self._transaction.abort()
+        """Release the pages. Idempotent."""
         if self.is_open:
+            self._reader.release()
             os.close(self._fd)
-        self._fd, self._transaction = -1, None
+        self._fd = -1

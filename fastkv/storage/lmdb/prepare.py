@@ -17,7 +17,7 @@ import lmdb
 
 from fastkv.errors import StorageError
 from fastkv.storage.lmdb.commit import rollback_interrupted
-from fastkv.storage.lmdb.format import DATA_FILE, DATABASES, NAMED_DATABASES
+from fastkv.storage.lmdb.format import DATA_FILE, DATABASES, EXTENDED_TREE, NAMED_DATABASES
 from fastkv.support.fsync import sync_directory, sync_file
 
 FIRST_MAP_BYTES = 1 << 20
@@ -67,7 +67,7 @@ def create(store: Path) -> None:
         max_dbs=NAMED_DATABASES,
         lib_version=LMDB_0_9,
     ) as environment:
-        for name in DATABASES:
+        for name in (*DATABASES, EXTENDED_TREE):
             environment.open_db(name)       # commits and syncs everything so far
     unfinished.rename(store / DATA_FILE)
     sync_directory(store)

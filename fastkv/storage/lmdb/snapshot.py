@@ -52,6 +52,7 @@ from fastkv.storage.lmdb.format import (
 from fastkv.storage.lmdb.format import KIND as KIND
 from fastkv.storage.lmdb.prepare import make_durable
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
+from fastkv.storage.lmdb.views import SharedReader
 from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
 from fastkv.support.fsync import SyncFailed, sync_directory, sync_file
 
@@ -87,8 +88,8 @@ class LmdbSnapshot:
             threading.Thread(target=os.close, args=(fd,), name="close").start()
 
 
-def make_snapshot(environment: lmdb.Environment, directory: Path) -> tuple[Path, SnapshotInfo]:
-    """Copy the newest checkpoint to a file in `directory`. Blocks, so call it on a thread.
+def make_snapshot(reader: SharedReader, directory: Path) -> tuple[Path, SnapshotInfo]:
+    """Copy a checkpoint to a file in `directory`. Blocks, so call it on a thread.
 
     Raises DamagedStore if full verification of the store or the copy fails: LMDB would follow a corrupt page blindly,
     and corrupt data must not spread to other nodes. Also raises OSError and lmdb.Error.
@@ -98,9 +99,8 @@ def make_snapshot(environment: lmdb.Environment, directory: Path) -> tuple[Path,
         sync_directory(directory.parent)
     unfinished = directory / "copy.tmp"
     try:
-        with environment.begin() as transaction:        # pins the pages while it is open
-            verify(Path(environment.path()) / DATA_FILE, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
-            _copy(environment, transaction, unfinished)
+        reader.verify()
+        _copy(reader.environment, reader.transaction, unfinished)
         digest, nbytes = _checksum(unfinished)
         meta = verify(unfinished, content_limit_bytes=NO_LIMIT).meta or StoreMeta()
         info = SnapshotInfo(meta.applied_index, meta.applied_term, nbytes, digest, KIND)
@@ -349,15 +349,21 @@ def pending_install(store: Path, verify_bytes: int = 0) -> tuple[int, int] | Non
         return None
     sync_directory(store.parent)        # the process may have been killed between the rename and its sync
     if (ready / DATA_FILE).exists():
-        verify(ready / DATA_FILE, content_limit_bytes=verify_bytes)
+        _verify_for_lmdb(ready / DATA_FILE, verify_bytes)
         meta, _ = read_meta(ready / DATA_FILE)
         if not make_durable(store):
             return meta.applied_index, meta.applied_term
-        verify(store / DATA_FILE, content_limit_bytes=0)
+        _verify_for_lmdb(store / DATA_FILE, 0)
         if read_meta(store / DATA_FILE)[0].applied_index < meta.applied_index:
             return meta.applied_index, meta.applied_term
     _discard(ready, old)
     return None
+
+
+def _verify_for_lmdb(file: Path, verify_bytes: int) -> None:
+    """Verify at least the pages that `read_meta` follows. Without saved checksums, that takes a walk of all trees."""
+    if file.stat().st_size <= verify_bytes or StoreChecksums.load(file) is None:
+        verify(file, content_limit_bytes=verify_bytes)
 
 
 def complete_install(store: Path) -> None:

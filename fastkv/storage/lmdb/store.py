@@ -1,8 +1,8 @@
 """The state machine's durable store: LMDB, a copy-on-write B+tree that only checkpoints write.
 
-A checkpoint is one durable write transaction with the changed records, in key order, and the applied index. It is
-atomic across crashes and power loss, so the data always matches the applied index (see `lmdb.commit`). It runs on its
-own thread. Readers never block, and see the previous state until the checkpoint commits.
+A checkpoint writes the changed records, in key order, and the applied index. It is atomic across crashes and power
+loss, so the data always matches the applied index (see `lmdb.commit`). It runs on its own thread. Readers never block,
+and see the previous state until the checkpoint is confirmed.
 
 This module relies on these facts from "Caveats" in LMDB's documentation: a write transaction belongs to one thread; an
 environment must not be used across a fork; an open read transaction pins old pages; the map can be resized only while
@@ -10,14 +10,14 @@ no transaction is open; `writemap` would kill the process on a full disk, so it 
 """
 
 import logging
-import mmap
 import os
 import queue
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from dataclasses import replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -39,14 +39,14 @@ from fastkv.kv.store import (
     StoreMeta,
     StorePinned,
     StoreUnavailable,
+    SummaryEntries,
 )
 from fastkv.storage.lmdb import preallocation, startup_check
 from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
 from fastkv.storage.lmdb.checksums import StoreChecksums, check_at_start
-from fastkv.storage.lmdb.commit import commit, read_page_bytes
+from fastkv.storage.lmdb.commit import Commit, read_page_bytes
 from fastkv.storage.lmdb.compact_copy import CompactCopy, directory_for
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space, open_error
-from fastkv.storage.lmdb.extended import TrieReader
 from fastkv.storage.lmdb.format import (
     CORRUPT_FILE,
     DATA_FILE,
@@ -59,7 +59,7 @@ from fastkv.storage.lmdb.format import (
     encode_meta,
 )
 from fastkv.storage.lmdb.in_place import HolePuncher, Repacker, keep_sparse
-from fastkv.storage.lmdb.key_trees import KeyWriter
+from fastkv.storage.lmdb.part_writer import Databases, PartWriter
 from fastkv.storage.lmdb.pinned_snapshot import PinnedSnapshot
 from fastkv.storage.lmdb.prepare import can_map, create, make_durable
 from fastkv.storage.lmdb.scrub import PASS_PAUSE_S, Scrubber
@@ -72,20 +72,17 @@ from fastkv.storage.lmdb.snapshot import (
     read_partial_info,
     reserve_lock_file,
 )
-from fastkv.storage.lmdb.verify import measure_keys, raise_corrupt, read_leased_keys
+from fastkv.storage.lmdb.summary import Summary
+from fastkv.storage.lmdb.verify import raise_corrupt, summarize_keys
 from fastkv.storage.lmdb.views import LmdbView, SharedReader, StoreTrees, map_address
-from fastkv.storage.lmdb.write_batches import reading_first, write_entries, write_in_batches
-from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
+from fastkv.storage.lmdb.write_batches import PathReader
+from fastkv.storage.write_back import Throttle, lower_io_priority
 from fastkv.support.fsync import disk_bytes
-from fastkv.support.invariants import require
 
 log = logging.getLogger(__name__)
 
-LEASE_FIELD = slice(24, 32)
 SPARE_READERS = 16
 SPARE_BYTES = 1 << 20
-MANY_FREED_BYTES = 64 << 20
-"""A checkpoint that may have freed this much is followed by an empty commit."""
 RELEASE_S = 0.2
 """How long a file system may take to report the space of a closed file as free."""
 MIRROR_TIMEOUT_S = 5.0
@@ -103,7 +100,8 @@ class LmdbStore:
     `throttle` keeps checkpoints from delaying the log. `mirror` receives each checkpoint before LMDB does.
 
     Growing a full map ends all scans, backups and snapshots. So the map grows early from `map_bytes`, until it covers
-    the file system or reaches `early_map_bytes`.
+    the file system or reaches `early_map_bytes`. A store of up to `resident_bytes` maps each page that it writes, and
+    loads further pages after each fetch.
 
     Each read is verified with `lmdb.checksums`, and `lmdb.scrub` checks the other pages. A file of up to `verify_bytes`
     is also verified completely before LMDB opens it. `on_corrupt(error, is_reading)` is called on the loop if the open
@@ -122,6 +120,7 @@ class LmdbStore:
         map_bytes: int,
         post_to_loop: Callable[..., object],
         early_map_bytes: int = 0,
+        resident_bytes: int = 1 << 40,
         max_views: int = 64,
         verify_bytes: int = 1 << 40,
         on_checkpoint: Callable[[float], None] = lambda seconds: None,
@@ -145,12 +144,14 @@ class LmdbStore:
         self.repacker: Repacker | None = None
         """While this is set, each checkpoint also repacks some pages."""
         self.scrubber = Scrubber()
+        self._summary = Summary(self._summarize)
         self._copy: CompactCopy | None = None
         self._pinned: list[PinnedSnapshot] = []
         self._checkpoints_running = 0
         self._cluster = cluster
         self._node_id = node_id
         self._post_to_loop = post_to_loop
+        self._resident_bytes = resident_bytes
         self._max_views = max_views
         self._verify_bytes = verify_bytes
         self._on_checkpoint = on_checkpoint
@@ -194,7 +195,7 @@ class LmdbStore:
                 map_size=self._wanted_map_bytes,
                 max_dbs=NAMED_DATABASES,
                 max_readers=readers,
-                sync=False,         # `commit` syncs instead
+                sync=False,         # `Commit` syncs instead
                 writemap=False,
                 max_spare_txns=2,
             )
@@ -226,12 +227,11 @@ class LmdbStore:
 
     def _open_reader(self) -> None:
         """Pin the last checkpoint for lookups and new views."""
-        transaction, checksums = self._environment.begin(), self._checksums
-        require(transaction.id() == checksums.meta.transaction, "the checksums are those of the last commit")
-        trees = StoreTrees(self._address, checksums.meta, checksums.pages, on_loop=True)
-        self._reader = SharedReader(transaction, trees)
+        self._reader = SharedReader(self._environment, self._checksums, self._address)
+        trees = self._reader.trees
         trees.attach(self.get)
         self.used_bytes, self.system_bytes = sum(trees.sizes.values()), trees.sizes[b"sessions"]
+        self.get.fits_in_memory = self.used_bytes <= self._resident_bytes
         self._end = preallocation.pages_end(self._fd)
 
     def _renew_reader(self) -> None:
@@ -246,7 +246,9 @@ class LmdbStore:
             transaction = self._environment.begin(db=self._meta_db, write=True)
             transaction.put(IDENTITY_KEY, identity)
             transaction.put(META_KEY, encode_meta(StoreMeta()))
-            commit(transaction, self._fd, self._throttle, urgent=lambda: True, on_written=lambda: None)
+            commit = Commit(self._fd)
+            commit.add(transaction)
+            commit.confirm()
             return StoreMeta()
         if found != identity:
             cluster, _, node_id = found.decode(errors="replace").partition("\0")
@@ -275,26 +277,23 @@ class LmdbStore:
         """Load these keys and spans, with their tree pages, into the page cache; see `kv.store.Store`."""
         self._fetching = self._fetcher.submit(self.get.fetch, wanted)
         self._fetching.add_done_callback(lambda _: self._post_to_loop(done))
+        if self.get.fits_in_memory:
+            self._fetching = self._fetcher.submit(self.get.warm)
 
     def system_records(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield every session, idempotency key and lease as of the last completed checkpoint."""
         return self._reader.trees.system.entries()
 
-    def leased(self) -> Iterator[tuple[bytes, int]]:
-        """Yield each key that has a lease or a TTL, with its record's lease field. Reads the whole store."""
-        yield from read_leased_keys(self.file, self._checksums.meta, self._checksums.pages)
-        for key, record in self._linked():
-            if lease := int.from_bytes(record[LEASE_FIELD], "little"):
-                yield key, lease
+    def leased(self) -> SummaryEntries:
+        """Return each key that has a lease or a TTL, with its record's lease field. No checkpoint may be running."""
+        return self._summary.leased(self._reader.trees)
 
     def measure(self, usage: Usage) -> None:
-        """Add every record to `usage`. Reads all pages of the trees."""
-        measure_keys(self.file, self._checksums.meta, self._checksums.pages, usage)
-        usage.add_records(self._linked())
+        """Set an empty `usage` to that of the records. No checkpoint may be running."""
+        self._summary.measure(self._reader.trees, usage)
 
-    def _linked(self) -> Iterable[tuple[bytes, bytes]]:
-        extended = self._reader.trees.extended
-        return () if extended is None else TrieReader(extended).linked()
+    def _summarize(self, usage: Usage) -> list[SummaryEntries]:
+        return summarize_keys(self.file, self._checksums.meta, self._checksums.pages, usage)
 
     def view(self) -> LmdbView:
         """Return a view of the last completed checkpoint, which stays pinned until the view is closed."""
@@ -341,7 +340,7 @@ class LmdbStore:
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
     def checkpoint(self, changes: Changes, meta: StoreMeta, done: Done) -> None:
-        """Write `changes` and `meta` in one durable transaction, on the checkpoint thread; see `kv.store.Store`."""
+        """Write `changes` and `meta` atomically and durably, on the checkpoint thread; see `kv.store.Store`."""
         if self._disk_bytes > self._covered_bytes and not self._is_read:
             self._cover_disk()
         if self._wanted_map_bytes > self._environment.info()["map_size"]:
@@ -400,16 +399,15 @@ class LmdbStore:
         self._disk_bytes = shutil.disk_usage(self._path).total
         with self.write_lock:
             try:
+                trees = self._written_trees()       # the loop's reader pins them until the checkpoint is done
+                changes = replace(changes, summary_records=self._summary.update(trees, changes.summary, meta))
                 if self._mirror is not None:
-                    trees = self._written_trees()
                     full_state = Changes(partial(trees.range, b"", b""), trees.system.entries)
                     self._mirror.write(self._meta, full_state, changes, meta)
                 if self._mirror is None or meta != self._meta or self.repacker:     # or else it is only for the mirror
                     keep_sparse(self._environment, self._fd, used_bytes=self.used_bytes, free_bytes=free_bytes)
-                    count = self._write(changes, meta)
-                    if min(count * mmap.PAGESIZE, self.used_bytes) >= MANY_FREED_BYTES and not self.is_streaming():
-                        self._commit_again(meta)
-                    self._save_checksums()
+                    self._write(changes, meta)
+                    self._summary.note_stored()
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
             except Exception as failure:        # every error must reach the event loop
@@ -422,66 +420,70 @@ class LmdbStore:
                 self._write_copy(copy, partial(copy.follow, changes, meta))
         self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
 
-    def _commit_again(self, meta: StoreMeta) -> None:
-        """Let the next checkpoint reuse the pages that this one has freed, instead of adding a third copy of the store.
-
-        LMDB reuses the pages that a transaction has freed only after one more commit.
-        """
-        try:
-            self._write(Changes(tuple), meta)
-        except (lmdb.Error, OSError) as error:
-            if not (isinstance(error, lmdb.MapFullError) or is_no_space(error) or is_io_error(error)):
-                raise
-            # Nothing has changed, and the checkpoint itself is durable. The next one reports a lasting failure.
-            log.warning("the next checkpoint cannot reuse the store's free pages: %s", error)
-
     def fill(self, changes: Changes, meta: StoreMeta) -> None:
         """Load the full content of another store, and wait until it is durable. Call before the first checkpoint."""
         with self.write_lock:
             self._write(changes, meta)
-            self._save_checksums()
         self._renew_reader()
-        self._meta = meta
+        self._meta, self._summary = meta, Summary(self._summarize)
 
     def _written_trees(self) -> StoreTrees:
         """Return the trees of the last commit, which stay valid while the caller holds `write_lock`."""
         return StoreTrees(self._address, self._checksums.meta, self._checksums.pages)
 
-    def _write(self, changes: Changes, meta: StoreMeta) -> int:
-        """Commit one transaction, and return the number of keys that it has changed."""
-        extended = self._extended
-
-        def urgent() -> bool:
-            return self._closed or changes.urgent()
-
-        def open_extended() -> lmdb._Database:
-            nonlocal extended
-            if extended is None:
-                extended = self._environment.open_db(EXTENDED_TREE, txn=transaction)
-            return extended
-
-        flush = partial(write_back, self._fd, self._throttle, urgent)
-        follow_commit = partial(self._checksums.follow_commit, self._fd)
+    def _write(self, changes: Changes, meta: StoreMeta) -> None:
+        """Write and confirm all parts of a checkpoint, or none. The loop's reader pins the state before them."""
         self._checksums.check_meta_pages(self._fd)
-        transaction = self._environment.begin(write=True)
+        if self._extended is None:
+            self._extended = self._create_extended_tree()
+        changes = replace(changes, urgent=partial(self._is_urgent, changes.urgent))
+        commit, confirmed_checksums = Commit(self._fd), self._checksums.copy_entries()
+
+        def commit_part(transaction: lmdb.Transaction[bytes]) -> None:
+            if commit.parts and not changes.urgent():
+                time.sleep(self._throttle.pause_s())
+            commit.add(transaction)
+            self._checksums.follow_commit(self._fd, self._address if self.get.fits_in_memory else 0)
+
+        databases = Databases(self.data, self._sessions_db, self._meta_db, self._extended)
+        writer = PartWriter(self._environment, databases, commit_part)
         try:
             if (repacker := self.repacker) is not None:
-                trees = [each for each in (self.data, extended) if each]
-                repacker.step(self._environment, transaction, trees, self.is_streaming)
-            keys = KeyWriter(transaction, self.data, open_extended)
-            write_in_batches(reading_first(keys.write, self.get), changes.data(), urgent, flush)
-            with transaction.cursor(self._sessions_db) as cursor:
-                write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
-            transaction.put(META_KEY, encode_meta(meta), db=self._meta_db)
-            self.last_sync_s = commit(transaction, self._fd, self._throttle, urgent, follow_commit)
-            self._extended = extended       # only now: an aborted transaction closes a tree that it created
-            self._written_meta = meta
+                repacker.step(self._environment, writer.transaction, [self.data, self._extended], self.is_streaming)
+            writer.write(changes, meta, PathReader(self.get).read)
+            self._save_checksums()
+            began = time.monotonic()
+            commit.confirm()
         except BaseException:
-            if self._streams.reading:       # the lmdb package cannot abort the transaction while a copy is running
-                self._post_to_loop(self._streams.abort_all, TOO_SLOW)
-            transaction.abort()
+            self._abort(writer.transaction)
+            if commit.parts:
+                commit.roll_back()
+                self._checksums.follow_rollback(self._fd, commit.parts[-1], confirmed_checksums)
+                self._save_checksums()
             raise
-        return keys.count
+        self._written_meta, self.last_sync_s = meta, time.monotonic() - began
+
+    def _is_urgent(self, is_due: Callable[[], bool]) -> bool:
+        return self._closed or is_due()
+
+    def _create_extended_tree(self) -> lmdb._Database:
+        """Add the tree in a commit of its own. If a rollback removed it, LMDB would not create it again."""
+        commit, transaction = Commit(self._fd), self._environment.begin(write=True)
+        try:
+            tree = self._environment.open_db(EXTENDED_TREE, txn=transaction)
+            commit.add(transaction)
+        except BaseException:
+            self._abort(transaction)
+            raise
+        self._checksums.follow_commit(self._fd)
+        self._save_checksums()
+        commit.confirm()
+        return tree
+
+    def _abort(self, transaction: lmdb.Transaction[bytes]) -> None:
+        if self._streams.reading:       # the lmdb package cannot abort a transaction while a copy is running
+            self._post_to_loop(self._streams.abort_all, TOO_SLOW)
+        transaction.abort()
 
     def _free_bytes(self) -> int:
         """Return the free space of the file system."""
@@ -498,7 +500,7 @@ class LmdbStore:
         try:
             # New pages for the written data, which may be half full, and for the pages copied on write.
             new, copied = 2 * sum(sizes), min(self._end, read_page_bytes(self._fd) * len(sizes))
-            wanted = new + copied + SPARE_BYTES
+            wanted = new + copied + self._summary.size_bytes(self._written_trees()) + SPARE_BYTES
             return free_bytes >= wanted and can_grow(self.file, wanted)
         except OSError:
             return True         # the disk fails, and the checkpoint's own error says so
@@ -509,6 +511,7 @@ class LmdbStore:
         self._checkpoints_running -= 1
         if isinstance(error, DiskFull):
             self._unpin()
+            self._summary.abandon()
         if (failure := str(error) if isinstance(error, StoreUnavailable) else "") != self._mirror_error:
             self._mirror_error = failure
             log.warning("%s", f"checkpoints are blocked: {failure}" if failure else "checkpoints have resumed")
@@ -560,7 +563,7 @@ class LmdbStore:
         trees = self._written_trees()
         if not copy.has_begun:
             copy.begin(encode_identity(self._cluster, self._node_id), max(self._wanted_map_bytes, 2 * self.used_bytes))
-            copy.follow(Changes(tuple, trees.system.entries), meta)
+            copy.follow(Changes(tuple, trees.system.entries, summary_records=trees.meta.entries), meta)
         copy.extend(trees.range(copy.position or b"", b""), meta)
 
     def _write_copy(self, copy: CompactCopy, write: Callable[[], object]) -> None:
@@ -581,14 +584,14 @@ class LmdbStore:
         self._replace_file(copy.replace_store)
         return True
 
-    def _replace_file(self, replace: Callable[[], StoreChecksums]) -> None:
-        """Close the store, let `replace` put another file in its place and return its checksums, and open that."""
+    def _replace_file(self, exchange: Callable[[], StoreChecksums]) -> None:
+        """Close the store, let `exchange` put another file in its place and return its checksums, and open that."""
         with self.write_lock:
             old_file = os.dup(self._fd)
             self.released_bytes = disk_bytes(os.fstat(old_file))
             self._reader.release()
             self._close_environment()
-            checksums = replace()
+            checksums = exchange()
             self._copy = None
             self._open(checksums)
         threading.Thread(target=self._release, args=(old_file, os.dup(self._fd)), name="close", daemon=True).start()
@@ -619,29 +622,31 @@ class LmdbStore:
             return
         self._snapshot_waiters.append(done)
         if len(self._snapshot_waiters) == 1:
-            self._snapshot_thread = threading.Thread(target=self._make_snapshot, name="snapshot", daemon=True)
+            make = partial(self._make_snapshot, self._reader.acquire())
+            self._snapshot_thread = threading.Thread(target=make, name="snapshot", daemon=True)
             self._snapshot_thread.start()
 
-    def _make_snapshot(self) -> None:
+    def _make_snapshot(self, reader: SharedReader) -> None:
         lower_io_priority()
         created: tuple[Path, SnapshotInfo] | PinnedSnapshot | None = None
         error: BaseException | None = None
         try:
-            created = self._copy_snapshot() or PinnedSnapshot(self._environment, self.file)
+            created = self._copy_snapshot(reader) or PinnedSnapshot(reader)
             if isinstance(created, PinnedSnapshot):
                 self._pinned = [each for each in self._pinned if each.is_open] + [created]
         except Exception as failure:        # every error must reach the event loop
             error = failure
+        reader.release()
         self._post_to_loop(self._on_snapshot_done, created, error)
         if isinstance(error, DamagedStore):
             self._report_corruption(error)
 
-    def _copy_snapshot(self) -> tuple[Path, SnapshotInfo] | None:
+    def _copy_snapshot(self, reader: SharedReader) -> tuple[Path, SnapshotInfo] | None:
         """Write a snapshot to a file. Return None if that would take more than half of the free space."""
         if self._free_bytes() < 2 * self.used_bytes:
             return None
         try:
-            created = make_snapshot(self._environment, self._snapshot_directory)
+            created = make_snapshot(reader, self._snapshot_directory)
         except (OSError, lmdb.Error) as failure:
             if not is_no_space(failure):
                 raise
@@ -691,7 +696,7 @@ class LmdbStore:
         `done(stream, error)` is called on the event loop. The caller must send or close the stream. The store may abort
         it earlier if it needs the space.
         """
-        self._streams.begin(self._environment, done)
+        self._streams.begin(self._reader, done)
 
     def partial_snapshot(self) -> SnapshotInfo | None:
         """Return the snapshot that `receive` would resume, or None."""
@@ -721,6 +726,7 @@ class LmdbStore:
         self.discard_copy()
         self._snapshot = None
         self._replace_file(self._install_file)
+        self._summary = Summary(self._summarize)
         return self._meta
 
     def _install_file(self) -> StoreChecksums:

@@ -16,10 +16,9 @@ Step 4 reads every value, so the caller limits it by file size. It also yields t
 import contextlib
 import os
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
@@ -30,7 +29,7 @@ from fastkv._core.state.store.lmdb_verify import PageWalk, each_leased
 from fastkv._core.state.store.page_checksums import Owner, PageChecksums
 from fastkv._core.state.system_records import load_system_state
 from fastkv.errors import DamagedStore, NewerVersion, StorageError
-from fastkv.kv.store import StoreMeta
+from fastkv.kv.store import StoreMeta, SummaryEntries
 from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading
 from fastkv.storage.lmdb.commit import SECTOR_BYTES, confirmed_sector
 from fastkv.storage.lmdb.format import (
@@ -134,11 +133,11 @@ class StoreReport:
 
 
 def check_store(
-    path: Path, *, content_limit_bytes: int, transaction: int | None = None, is_compacted: bool = False
+    path: Path, *, content_limit_bytes: int, pinned: MetaPage | None = None, is_compacted: bool = False
 ) -> StoreReport:
     """Check a store's structure, and its content if the file is no larger than `content_limit_bytes`.
 
-    If the file is being written, pass the ID of an open read transaction as `transaction`; the default is the newest
+    If the file is being written, pass the commit of an open read transaction as `pinned`; the default is the newest
     one. A compacted copy (`is_compacted`) has its pages in order, so it is read in large chunks with direct I/O. An
     empty file counts as a store whose creation was interrupted.
 
@@ -152,7 +151,7 @@ def check_store(
             return StoreReport()
         if is_compacted:
             pages_fd = open_for_reading(path)
-        return _StoreChecker(fd, pages_fd, path, nbytes, content_limit_bytes).run(transaction)
+        return _StoreChecker(fd, pages_fd, path, nbytes, content_limit_bytes).run(pinned)
     finally:
         os.close(fd)
         if pages_fd >= 0:
@@ -160,12 +159,10 @@ def check_store(
 
 
 def verify(
-    path: Path, *, content_limit_bytes: int, transaction: int | None = None, is_compacted: bool = False
+    path: Path, *, content_limit_bytes: int, pinned: MetaPage | None = None, is_compacted: bool = False
 ) -> StoreReport:
     """Call `check_store`, and raise DamagedStore if it finds any corruption."""
-    found = check_store(
-        path, content_limit_bytes=content_limit_bytes, transaction=transaction, is_compacted=is_compacted
-    )
+    found = check_store(path, content_limit_bytes=content_limit_bytes, pinned=pinned, is_compacted=is_compacted)
     if found.corruptions:
         raise DamagedStore(corruption_message(path, found.corruptions))
     return found
@@ -218,36 +215,25 @@ def _lmdb_version(page: bytes) -> int:
     return 0
 
 
-def read_leased_keys(path: Path, meta: MetaPage, checksums: PageChecksums) -> Iterator[tuple[bytes, int]]:
-    """Return each internal key that has a lease or a TTL, with its lease field, as of a commit that is pinned.
+def summarize_keys(path: Path, meta: MetaPage, checksums: PageChecksums, usage: Usage) -> list[SummaryEntries]:
+    """Add the records of a pinned commit to `usage`, and return each tree's expiring keys with their lease fields.
 
     Keys below a link of the `extended` tree are omitted. Reports a corrupt page to `checksums`, or raises OSError.
     """
-    found = {name: WriteBuffer() for name in KEY_TREES}
-    _walk_key_trees(path, meta, checksums, found, None)
-    short = each_leased(found[b"data"].take())
-    return chain(((internal_key(0, key), lease) for key, lease in short), each_leased(found[EXTENDED_TREE].take()))
-
-
-def measure_keys(path: Path, meta: MetaPage, checksums: PageChecksums, usage: Usage) -> None:
-    """Add the records to `usage`, with the same omission and errors as `read_leased_keys`."""
-    _walk_key_trees(path, meta, checksums, {}, usage)
-
-
-def _walk_key_trees(
-    path: Path, meta: MetaPage, checksums: PageChecksums, leased: dict[bytes, WriteBuffer], usage: Usage | None
-) -> None:
+    leased = {name: WriteBuffer() for name in KEY_TREES}
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         walk = PageWalk(fd, meta.page_bytes, checksums.pages, expected=checksums)
         for name, descriptor in _items(walk, meta.main).items():
             tree = decode_tree(descriptor)
             if name in KEY_TREES and tree.root != NO_PAGE:
-                walk.walk(tree.root, tree.depth, trie=name == EXTENDED_TREE, leased=leased.get(name), usage=usage)
+                walk.walk(tree.root, tree.depth, trie=name == EXTENDED_TREE, leased=leased[name], usage=usage)
         if walk.corruption_count:
             checksums.on_corrupt(walk.corruptions()[0][0])
     finally:
         os.close(fd)
+    short = each_leased(leased[b"data"].take())
+    return [((internal_key(0, key), lease) for key, lease in short), each_leased(leased[EXTENDED_TREE].take())]
 
 
 def read_free_pages(fd: int, transaction: int, *, freed_before: int) -> bytearray:
@@ -278,9 +264,10 @@ def meta_of(fd: int, transaction: int) -> MetaPage:
 
 
 def read_raw_meta(path: Path) -> bytes:
-    """Return the encoded meta record, reading only the pages that lead to it; empty if it is not found."""
+    """Return the encoded meta record, reading no tree but its own; empty if it is not found."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_RANDOM)
         nbytes = os.fstat(fd).st_size
         good = [meta for meta in read_metas(fd, nbytes) if isinstance(meta, MetaPage)]
         if not good:
@@ -350,19 +337,14 @@ class _StoreChecker:
         self._page_bytes = 0
         self._digest = 0
 
-    def run(self, transaction: int | None) -> StoreReport:
+    def run(self, pinned: MetaPage | None) -> StoreReport:
         result = self._result
-        metas = read_metas(self._fd, result.nbytes, unconfirmed=transaction is not None)
+        metas = read_metas(self._fd, result.nbytes) if pinned is None else [pinned]
         good = [meta for meta in metas if isinstance(meta, MetaPage)]
         page_bytes = good[0].page_bytes if good else _second_meta_offset(self._fd)
-        if transaction is not None:         # the other meta page may be written concurrently
-            good = [meta for meta in good if meta.transaction == transaction]
-            if not good:
-                self._report(f"transaction {transaction} is in neither meta page")
-        else:
-            for number, meta in enumerate(metas):
-                if isinstance(meta, str):
-                    self._report(meta, number * page_bytes)
+        for number, meta in enumerate(metas):
+            if isinstance(meta, str):
+                self._report(meta, number * page_bytes)
         if not result.corruptions:
             self._check_trees(max(good, key=lambda meta: meta.transaction))
         return result

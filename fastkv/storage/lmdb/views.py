@@ -1,6 +1,7 @@
 """Verified range reads of one commit of a store."""
 
 import os
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -11,10 +12,12 @@ from fastkv._core.state.store.lmdb_search import LmdbSearch
 from fastkv._core.state.store.mapped_tree import MappedTree
 from fastkv._core.state.store.page_checksums import PageChecksums
 from fastkv.errors import StorageError
+from fastkv.storage.lmdb.checksums import StoreChecksums
 from fastkv.storage.lmdb.extended import Entries
 from fastkv.storage.lmdb.format import EXTENDED_TREE
 from fastkv.storage.lmdb.key_trees import read_keys
-from fastkv.storage.lmdb.verify import NO_LIMIT, NO_PAGE, MetaPage, Tree, decode_tree, verify
+from fastkv.storage.lmdb.verify import NO_LIMIT, NO_PAGE, MetaPage, StoreReport, Tree, decode_tree, verify
+from fastkv.support.invariants import require
 
 _EMPTY = Tree(0, 0, 0, 0, 0, 0, 0, NO_PAGE)
 
@@ -32,8 +35,9 @@ class StoreTrees:
         self._address, self._checksums = address, checksums
         self._named = named = {name: decode_tree(value) for name, value in open_tree(meta.main).entries()}
         self.data = open_tree(named.get(b"data", _EMPTY))
-        self.extended = open_tree(named[EXTENDED_TREE]) if EXTENDED_TREE in named else None
+        self.extended = open_tree(named[EXTENDED_TREE]) if named.get(EXTENDED_TREE, _EMPTY).entries else None
         self.system = open_tree(named.get(b"sessions", _EMPTY))
+        self.meta = open_tree(named.get(b"meta", _EMPTY))
         self.sizes = {
             name: meta.page_bytes * (tree.branch_pages + tree.leaf_pages + tree.overflow_pages)
             for name, tree in named.items()
@@ -53,29 +57,40 @@ class StoreTrees:
 
     def close(self) -> None:
         """Make further reads fail."""
-        for tree in filter(None, (self.data, self.extended, self.system)):
+        for tree in filter(None, (self.data, self.extended, self.system, self.meta)):
             tree.close()
 
 
 class SharedReader:
-    """A read transaction with its trees, which ends when its creator and all its views have released it."""
+    """A read transaction that pins the newest checkpoint, and ends when its creator and all its users have released it.
 
-    def __init__(self, transaction: lmdb.Transaction[bytes], trees: StoreTrees) -> None:
-        self.trees = trees
-        self._transaction = transaction
-        self._users = 1
+    Views, backups and snapshots share it. A transaction of their own might see only some parts of the next checkpoint.
+    """
+
+    def __init__(self, environment: lmdb.Environment, checksums: StoreChecksums, address: int) -> None:
+        self.environment, self.file, self.transaction = environment, checksums.file, environment.begin()
+        self.meta, self.meta_page = checksums.meta, checksums.meta_page
+        require(self.transaction.id() == self.meta.transaction, "the checksums are those of the last commit")
+        self.trees = StoreTrees(address, self.meta, checksums.pages, on_loop=True)
+        self._users, self._lock = 1, threading.Lock()
 
     def acquire(self) -> SharedReader:
         """Add a user."""
-        self._users += 1
+        with self._lock:
+            self._users += 1
         return self
 
     def release(self) -> None:
-        """Remove a user."""
-        self._users -= 1
-        if not self._users:
-            self.trees.close()
-            self._transaction.abort()
+        """Remove a user. Any thread may call this."""
+        with self._lock:
+            self._users -= 1
+            if not self._users:
+                self.trees.close()
+                self.transaction.abort()
+
+    def verify(self) -> StoreReport:
+        """Verify the whole checkpoint against its state hash. Raises DamagedStore or OSError."""
+        return verify(self.file, content_limit_bytes=NO_LIMIT, pinned=self.meta)
 
 
 class LmdbView:

@@ -1,7 +1,8 @@
 """The JSON gateway, compared with a real etcd's."""
 
 import json
-from base64 import b64decode
+import random
+from base64 import b64decode, b64encode, encodebytes, urlsafe_b64encode
 from contextlib import closing
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
@@ -9,8 +10,10 @@ from urllib.parse import urlsplit
 import pytest
 from google.protobuf import json_format
 
-from fastkv.api.etcd.json_codec import ITEM_BYTES, WINDOW_CHARS, encode_message, read_messages
+from fastkv._core.json_bounds import PART_BYTES
+from fastkv.api.etcd.json_codec import ITEM_BYTES, encode_message, read_messages
 from fastkv.api.etcd.schema import pb
+from fastkv.api.json_reader import WINDOW_BYTES
 from tests.api.etcd.client import TIMEOUT_S
 from tests.api.etcd.gateway import b64, fetch, open_stream, post
 from tests.framework.cluster import eventually
@@ -23,7 +26,7 @@ def decode(body):
 
 def padded(body):
     """Make every object and array too large to be parsed in one step."""
-    return body.replace(b"{", b"{" + b" " * WINDOW_CHARS).replace(b"[", b"[" + b"\n" * WINDOW_CHARS, 200)
+    return body.replace(b"{", b"{" + b" " * WINDOW_BYTES).replace(b"[", b"[" + b"\n" * WINDOW_BYTES, 200)
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +58,7 @@ def test_the_codec_agrees_with_the_protobuf_package():
         (b'{"compare": [' + b"{}," * 1001 + b"{}]}", "split the request"),
         (b'{"unknown": ' + b"[" * 100_000, "nested too deeply"),
         (b'{"compare": [{},]}', "Expecting value"),
-        (b'{"compare": [{} {}]}', "expected ',' or ']' at character"),
+        (b'{"compare": [{} {}]}', "expected ',' or ']' at byte"),
         (b'{"compare": [{}], }', "expected the name of a field"),
         (b'{"compare" [{}]}', "expected ':'"),
         (b'{"compare": [{}]', "expected ',' or '}'"),
@@ -76,6 +79,21 @@ def test_a_large_object_means_the_same_as_a_small_one():
     )
     expected = pb.TxnRequest(compare=[{}, {}], success=[{"request_put": {"key": b"b", "lease": 5, "prev_kv": True}}])
     assert decode(body) == decode(padded(body)) == expected
+
+
+@pytest.mark.parametrize("encode", [b64encode, encodebytes, lambda value: urlsafe_b64encode(value).rstrip(b"=")])
+def test_a_long_string_is_decoded_in_parts(encode):
+    value = random.Random(1).randbytes(10 * PART_BYTES)
+    body = json.dumps({"unknown": "é😀" * PART_BYTES, "value": encode(value).decode(), "lease": 1}).encode()
+    *steps, message = read_messages(body, pb.PutRequest, 1 << 20)
+    assert message == pb.PutRequest(value=value, lease=1)
+    assert len(steps) >= len(body) // PART_BYTES
+
+
+@pytest.mark.parametrize(("name", "end"), [("value", "AA==AAAA"), ("value", "AAAA!"), ("lease", "AAAAAAAA")])
+def test_an_invalid_long_string_is_rejected(name, end):
+    with pytest.raises(ValueError, match=f"invalid {name}"):
+        list(read_messages(json.dumps({name: "A" * (PART_BYTES - 4) + end}).encode(), pb.PutRequest, 1 << 20))
 
 
 @pytest.mark.parametrize("number", [b"9" * 5000, b"-" + b"9" * 5000, b"2.47032822920623272e-324", b"1e400"], ids=len)

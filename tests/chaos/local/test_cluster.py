@@ -14,8 +14,8 @@ async def test_a_key_that_expires_while_the_nodes_are_scanned_is_no_difference(t
         await kv.put("expires", "w:1:10".ljust(10))
         scan = convergence._content
 
-        async def scan_and_delete(endpoint):
-            if "expires" in (content := await scan(endpoint)):
+        async def scan_and_delete(*arguments):
+            if "expires" in (content := await scan(*arguments)):
                 await kv.delete("expires")
                 await convergence._equal_indexes(cluster)
             return content

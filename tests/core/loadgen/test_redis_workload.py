@@ -64,6 +64,13 @@ def test_commands_take_turns_and_have_their_placeholders_replaced() -> None:
     assert asked[1::2] == [[b"INCR", b"n"]] * 30
 
 
+def test_random_bytes_are_not_taken_for_further_placeholders() -> None:
+    commands = [encode_command(["SET", "key", f"\0{'9' * 11}" * 8 + f"\0{1:011}"])]
+    _, asked = run_commands(CommandWorkload(commands), 100, [b"+OK\r\n"] * 100)
+    assert {value[96:] for _, _, value in asked} == {b"0" * 12}
+    assert len({byte for _, _, value in asked for byte in value[:96]}) == 256
+
+
 @pytest.mark.parametrize(
     ("answers", "ok", "missing", "errors"),
     [

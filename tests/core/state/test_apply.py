@@ -394,3 +394,17 @@ def test_deleted_keys_do_not_appear_on_pages() -> None:
     with stored.view()[0] as view:
         page, count, last, more = view.scan(b"", b"", 1, 0)
         assert (len(page), count, last, more) == (8 + 32 + 1, 1, b"a", False)
+
+
+def test_a_full_cache_takes_no_key_that_was_only_written() -> None:
+    asked: list[bytes] = []
+    table = Table(asked.append, cache_bytes=1 << 15)
+    for keys in ([b"hot"], [b"%d" % number for number in range(2000)]):
+        apply(table, [put(key) for key in keys])
+        table.rotate()
+        table.flushed()
+        table.warm_cache(10_000)
+    asked.clear()
+    assert table.get(b"hot")
+    table.get(b"999")
+    assert asked == [b"999"]

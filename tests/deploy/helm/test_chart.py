@@ -147,6 +147,11 @@ def test_scaling_and_repair_mode_restart_no_pod():
     assert before == after
 
 
+def test_a_shard_sets_its_own_quotas():
+    found = render("shards.group=store", "quotas[0].size=1GiB")
+    assert 'quota set "1GiB" --shard shop' in str(found["Job", "shop-configure"])
+
+
 def test_the_shards_of_a_group_admit_each_other():
     found = render("shards.group=store")
     labels = found["StatefulSet", "shop"]["spec"]["template"]["metadata"]["labels"]

@@ -73,10 +73,10 @@ class Cluster(Bench):
             pairs = [part for number in range(start, start + 200) for part in (b"a%d" % number, b"")]
             self.finish(self.redis(b"mset", *pairs))
 
-    def start_long_deletion(self):
+    def start_long_deletion(self, *, stores=True):
         answers = self.ask(Opcode.DELETE_RANGE, encode_command(Kind.ENTRY_DELETE_RANGE, b"a", b"b"))
         while not self.machine.is_applying:
-            self.step()
+            self.step(stores=stores)
         return answers
 
 

@@ -96,11 +96,13 @@ def test_a_lease_outlives_a_long_request_and_then_expires(kind):
 
 
 def test_a_lease_outlives_the_checkpoint_that_a_long_request_needs():
-    cluster = Cluster(max_unstored_bytes=200_000)
+    cluster = Cluster(memtable_bytes=50_000)
     cluster.fill(4000)
     cluster.step(20)
     cluster.hold_lock()
-    cluster.start_long_deletion()
+    cluster.machine.checkpointer.request()      # it occupies the store, so the deletion stays in the memtable
+    cluster.step(stores=False)
+    cluster.start_long_deletion(stores=False)
     while cluster.machine.is_applying:
         cluster.step(stores=False)
     cluster.step((TTL_MS + cluster_time.MAX_GRACE_MS) // 5 + 10, stores=False)

@@ -10,6 +10,8 @@ from fastkv.chaos.local.ports import free_ports
 from tests.framework.network import Network
 
 ERROR_REPLY = re.compile(rb"(?:\A|\r\n)-([A-Z]+ [^\r]*)")
+EXPECTED_ERRORS = re.compile(r"NOSCRIPT |ERR unknown subcommand '(SETINFO|MAINT_NOTIFICATIONS)'", re.IGNORECASE)
+"""Redis 7.0 returns these too: clients load scripts on demand, and probe for newer features."""
 
 
 class Forwarder(Network):

@@ -1,6 +1,5 @@
 """While the clients' node survives, killing the leader causes no error, and every job runs exactly once."""
 
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,8 +8,8 @@ import redis
 
 from tests.framework.cluster import Cluster, Node
 from tests.redis.queues.application import Application
-from tests.redis.queues.cluster import queue_cluster
-from tests.redis.queues.forwarder import Forwarder
+from tests.redis.queues.cluster import other_leader, queue_cluster
+from tests.redis.queues.forwarder import EXPECTED_ERRORS, Forwarder
 from tests.redis.queues.libraries import LIBRARIES, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("npm")]
@@ -21,8 +20,6 @@ LONG = [pytest.mark.long, pytest.mark.timeout(900)]
 JOBS_PER_KILL = 60
 KILL_AFTER_JOBS = (5, 35, 0)
 """The leader dies while the producer enqueues, while it waits for results, and while the workers are idle."""
-EXPECTED_ERRORS = re.compile(r"NOSCRIPT |ERR unknown subcommand '(SETINFO|MAINT_NOTIFICATIONS)'", re.IGNORECASE)
-"""Redis 7.0 returns these too: clients load scripts on demand, and probe for newer features."""
 
 
 @pytest.fixture(scope="module")
@@ -40,13 +37,6 @@ def cluster(shared_cluster: Cluster) -> Cluster:
     with redis.Redis(port=shared_cluster.leader().raft_port, socket_timeout=60) as client:
         client.flushall()
     return shared_cluster
-
-
-def other_leader(cluster: Cluster, survivor: Node) -> Node:
-    """Return the leader, after transferring leadership away from `survivor` if necessary."""
-    while (leader := cluster.leader()) is survivor:
-        cluster.transfer_leadership(next(node for node in cluster if node is not survivor))
-    return leader
 
 
 def run_jobs_and_kill(application: Application, jobs: list[str], leader: Node, after_jobs: int) -> None:

@@ -171,14 +171,14 @@ class Operator:
 
     def save(self, name: str) -> Backup | None:
         """Back up one shard."""
-        file = self._back_up(("snapshot", "save"), "backup", self.endpoints(name))
+        file = self._back_up(("snapshot", "save"), "backup", ("--shard", name, *self.endpoints(name)))
         return next((backup for backup in self.model.backups if backup.file == file), None)
 
     def back_up_all(self) -> str:
         """Back up all shards, and return the directory, which may be incomplete."""
         return self._back_up(("shard", "backup"), "backups", self.endpoints(self.random.choice(self.running_shards)))
 
-    def _back_up(self, command: tuple[str, str], prefix: str, endpoints: tuple[str, str]) -> str:
+    def _back_up(self, command: tuple[str, str], prefix: str, endpoints: tuple[str, ...]) -> str:
         """Return the name of the result. If a killed attempt has taken the first one, choose another, as advised."""
         path = self.new_name(prefix)
         if "choose another name" in self.persist(*command, path, *endpoints).text:

@@ -85,7 +85,7 @@ def test_the_map_covers_the_disk_before_a_reader_needs_it(
             opened.write({}, index)
         view.close()
         opened.write(LARGE, 3)
-        monkeypatch.setattr(opened.store, "_copy_snapshot", lambda: None)       # as on a disk without room for one
+        monkeypatch.setattr(opened.store, "_copy_snapshot", lambda _: None)     # as on a disk without room for one
         snapshot, view, stream = snapshot_of(opened), opened.store.view(), begin(opened)
         content = whole(snapshot)
         opened.write({b"more %06d" % number: bytes(1000) for number in range(4000)}, 4)
@@ -121,7 +121,7 @@ def test_the_store_aborts_a_stream_if_the_disk_is_full(tmp_path: Path, monkeypat
             raise OSError(28, os.strerror(28))
 
         with monkeypatch.context() as patched:
-            patched.setattr(lmdb_store, "write_in_batches", no_room)
+            patched.setattr(lmdb_store.PartWriter, "write", no_room)
             assert isinstance(opened.checkpoint({b"k": b"v"}, StoreMeta(2)), StoreFull)
         assert isinstance(wait_for_end(opened, client), StreamAborted)
         client.socket.close()

@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -16,7 +17,7 @@ from fastkv.errors import DamagedStore
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.lmdb import checksums, scrub
 from fastkv.storage.lmdb.checksums import StoreChecksums
-from fastkv.storage.lmdb.format import CHECKSUMS_FILE
+from fastkv.storage.lmdb.format import CHECKSUMS_FILES
 from tests.storage.stores import OpenStore
 
 PAGE = 4096
@@ -139,7 +140,7 @@ def test_a_checkpoint_does_not_give_corrupt_data_a_valid_checksum(opened: OpenSt
             opened.run_one()
     assert isinstance(outcome[0], DamagedStore)
     assert opened.corruptions == [(outcome[0], False)]
-    assert not store.file.with_name(CHECKSUMS_FILE).exists()
+    assert not any(store.file.with_name(name).exists() for name in CHECKSUMS_FILES)
 
 
 def test_a_start_of_a_large_store_reads_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,11 +157,11 @@ def test_a_start_of_a_large_store_reads_no_record(tmp_path: Path, monkeypatch: p
 
 @pytest.mark.parametrize("fault", ["missing", "outdated", "empty", "truncated", "header", "entry"])
 def test_a_start_replaces_unusable_checksums(tmp_path: Path, fault: str) -> None:
-    """An earlier release leaves them outdated, and a power loss in any state."""
-    path = tmp_path / CHECKSUMS_FILE
+    """An earlier release leaves them outdated."""
     with OpenStore(tmp_path, verify_bytes=0) as opened:
         opened.write({key: record(key, 1) for key in KEYS}, 1)
-        outdated = path.read_bytes()
+        path, other = (tmp_path / name for name in CHECKSUMS_FILES)     # the empty store had the first
+        outdated = other.read_bytes()
         opened.write({key: record(key, 2) for key in KEYS}, 2)
     saved = path.read_bytes()
     path.unlink()
@@ -171,6 +172,36 @@ def test_a_start_replaces_unusable_checksums(tmp_path: Path, fault: str) -> None
     with OpenStore(tmp_path, verify_bytes=0) as opened:
         assert opened.contents() == {key: record(key, 2) for key in KEYS}
         assert StoreChecksums.load(opened.store.file) is not None
+
+
+def test_a_crash_at_any_sync_of_a_checkpoint_leaves_valid_checksums(
+    opened: OpenStore, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A kill leaves the files as they are. A power failure may also tear checksums that are not synced."""
+    directory, fdatasync, crashes = opened.store.file.parent, os.fdatasync, []
+    synced = {name: (directory / name).read_bytes() for name in CHECKSUMS_FILES}
+
+    def copy_and_sync(fd: int) -> None:
+        for is_torn in (False, True):
+            crashes.append(shutil.copytree(directory, tmp_path_factory.mktemp("crash"), dirs_exist_ok=True))
+            for name, content in synced.items():
+                if is_torn and (directory / name).read_bytes() != content:
+                    (crashes[-1] / name).write_bytes(b"")
+        fdatasync(fd)
+        if (name := Path(os.readlink(f"/proc/self/fd/{fd}")).name) in synced:
+            synced[name] = (directory / name).read_bytes()
+
+    monkeypatch.setattr(os, "fdatasync", copy_and_sync)
+    for version in (3, 4):
+        opened.write({key: record(key, version) for key in KEYS}, version)
+    monkeypatch.undo()
+    monkeypatch.delattr(checksums, "verify")
+    versions = []
+    for crash in crashes:
+        with OpenStore(crash, verify_bytes=0) as after:
+            versions.append(after.store.meta.applied_index)
+            assert after.contents() == {key: record(key, versions[-1]) for key in KEYS}
+    assert set(versions) == {2, 3, 4}
 
 
 def test_a_start_verifies_the_pages_that_lmdb_reads(opened: OpenStore) -> None:

@@ -27,17 +27,17 @@ def interrupted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Path, 
     """A store after three checkpoints, its file as the fourth found it, and as LMDB left it."""
     found: list[bytes] = []
     data = tmp_path / "store" / DATA_FILE
-    write_back = lmdb_commit.write_back
+    confirm = lmdb_commit.Commit.confirm
 
     def look(*arguments: object) -> None:
         found.append(data.read_bytes())
-        write_back(*arguments)  # type: ignore[arg-type]
+        confirm(*arguments)
 
     with OpenStore(tmp_path / "store") as opened:
         for index in (1, 2, 3):
             assert checkpoint(opened, index) is None
         before = data.read_bytes()
-        monkeypatch.setattr(lmdb_commit, "write_back", look)
+        monkeypatch.setattr(lmdb_commit.Commit, "confirm", look)
         assert checkpoint(opened, 4) is None
         monkeypatch.undo()
     return data, before, found[0]
@@ -84,7 +84,7 @@ from fastkv.storage.lmdb import commit as lmdb_commit
 from tests.storage.stores import OpenStore, changes_of, meta_at
 
 opened = OpenStore(pathlib.Path(sys.argv[1]))
-lmdb_commit.write_back = lambda *arguments: os.kill(os.getpid(), signal.SIGKILL)
+lmdb_commit.Commit.confirm = lambda *arguments: os.kill(os.getpid(), signal.SIGKILL)
 opened.checkpoint(changes_of(4), meta_at(4))
 """
 
@@ -111,13 +111,13 @@ def test_another_open_handle_does_not_bring_the_commit_back(tmp_path: Path) -> N
     assert (store / LOCK_FILE).exists()
 
 
-def test_a_failed_write_back_fails_the_checkpoint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_sync_fails_the_checkpoint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*arguments: object) -> None:
-        raise SyncFailed(5, "sync_file_range failed")
+        raise SyncFailed(5, "fdatasync failed")
 
     with OpenStore(tmp_path / "store") as opened:
         assert checkpoint(opened, 1) is None
-        monkeypatch.setattr(lmdb_commit, "write_back", fail)
+        monkeypatch.setattr(lmdb_commit.Commit, "confirm", fail)
         assert isinstance(checkpoint(opened, 2), SyncFailed)
         assert opened.store.meta == meta_at(1)
     monkeypatch.undo()

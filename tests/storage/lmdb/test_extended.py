@@ -41,7 +41,8 @@ def test_the_store_is_a_sorted_map_of_internal_keys(tmp_path, seed, longest):
     for index in range(1, 5):
         with OpenStore(tmp_path) as opened:         # verifies the file
             keys = [internal_key(rng.choice(DATABASES), random_user_key(rng, lengths)) for _ in range(300)]
-            changes = {key: record(rng.randbytes(rng.choice((3, 3000))), rng.randrange(2)) for key in keys[:250]}
+            leases = {key: rng.randrange(2) * (key < internal_key(PRIVATE_DB, b"")) for key in keys[:250]}
+            changes = {key: record(rng.randbytes(rng.choice((3, 3000))), lease) for key, lease in leases.items()}
             changes |= dict.fromkeys(keys[250:] + rng.sample(sorted(model), len(model) // 2))
             opened.write(changes, index)
             model = {key: found for key, found in (model | changes).items() if found is not None}

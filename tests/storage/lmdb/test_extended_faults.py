@@ -21,14 +21,14 @@ from fastkv.storage.lmdb import store
 from tests.storage.stores import OpenStore
 from tests.storage.extended_keys import CHANGES
 
-step = getattr(store, sys.argv[2])
+step = getattr(store.Commit, sys.argv[2])
 
 def step_and_kill(*arguments, **options):
     step(*arguments, **options)
     os.kill(os.getpid(), signal.SIGKILL)
 
 with OpenStore(pathlib.Path(sys.argv[1])) as opened:
-    setattr(store, sys.argv[2], step_and_kill)
+    setattr(store.Commit, sys.argv[2], step_and_kill)
     opened.write(CHANGES, 2)
 """
 
@@ -42,7 +42,7 @@ def check_and_finish(path: Path, *, committed: bool) -> None:
         assert opened.contents() == BEFORE | CHANGES
 
 
-@pytest.mark.parametrize(("step", "committed"), [("write_in_batches", False), ("commit", True)])
+@pytest.mark.parametrize(("step", "committed"), [("add", False), ("confirm", True)])
 def test_a_kill_leaves_the_old_or_the_new_state(tmp_path: Path, step: str, committed: bool) -> None:
     with OpenStore(tmp_path) as opened:
         opened.write(BEFORE, 1)

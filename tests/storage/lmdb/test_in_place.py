@@ -88,7 +88,7 @@ def test_the_states_of_both_meta_pages_are_intact_after_each_hole(
     def punch_and_verify(fd: int, offset: int, nbytes: int) -> None:
         punch_hole(fd, offset, nbytes)
         for meta in read_metas(fd, NO_LIMIT):
-            report = verify(opened.store.file, content_limit_bytes=NO_LIMIT, transaction=meta.transaction)
+            report = verify(opened.store.file, content_limit_bytes=NO_LIMIT, pinned=meta)
             verified.add(report.meta.applied_index)
 
     monkeypatch.setattr(preallocation, "punch_hole", punch_and_verify)

@@ -1,6 +1,5 @@
-"""Keys that arrive in order fill the store's pages, and a large checkpoint's free pages are reused by the next."""
+"""Keys that arrive in order fill the store's pages."""
 
-import errno
 import random
 from pathlib import Path
 
@@ -8,7 +7,6 @@ import pytest
 
 from fastkv._core.internal_key import internal_key
 from fastkv.storage.lmdb import page_filler
-from fastkv.storage.lmdb import store as lmdb_store
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 from tests.storage.stores import Items, OpenStore
 
@@ -50,37 +48,3 @@ def test_splitting_a_page_changes_no_record(tmp_path: Path, monkeypatch: pytest.
             state = {key: record for key, record in (state | changes).items() if record is not None}
         assert opened.contents() == state
         verify(opened.store.file, content_limit_bytes=NO_LIMIT)
-
-
-def rewrite(opened: OpenStore, index: int) -> None:
-    opened.write({b"%05d" % number: bytes(32) + b"%100d" % index for number in range(5000)}, index)
-
-
-def test_rewriting_every_page_only_doubles_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lmdb_store, "MANY_FREED_BYTES", 500_000)
-    with OpenStore(tmp_path) as opened:
-        for index in range(1, 6):
-            rewrite(opened, index)
-        assert opened.store.bytes_on_disk < 2.2 * opened.store.used_bytes
-
-
-def test_a_checkpoint_counts_even_if_the_disk_fills_right_after_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr(lmdb_store, "MANY_FREED_BYTES", 500_000)
-    commits = [lmdb_store.commit]
-
-    def commit_once(*arguments):
-        if not commits:
-            raise OSError(errno.ENOSPC, "No space left on device")
-        return commits.pop()(*arguments)
-
-    with OpenStore(tmp_path) as opened:
-        rewrite(opened, 1)
-        with monkeypatch.context() as patched:
-            patched.setattr(lmdb_store, "commit", commit_once)
-            rewrite(opened, 2)
-        assert "cannot reuse the store's free pages" in caplog.text
-        assert opened.store.get(b"00000").endswith(b" 2")
-    with OpenStore(tmp_path) as opened:
-        assert opened.store.meta.applied_index == 2

@@ -18,6 +18,7 @@ from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.verify import StoreReport
+from fastkv.storage.lmdb.views import SharedReader
 from fastkv.support.fsync import SyncFailed, disk_bytes
 from tests.framework.cluster import eventually
 from tests.storage.snapshots import finish, numbered, snapshot_of, whole
@@ -84,16 +85,15 @@ def test_the_copy_is_what_was_verified(tmp_path: Path, monkeypatch: pytest.Monke
     """A checkpoint that ends between the two is not in the snapshot."""
     with OpenStore(tmp_path / "store") as opened:
         opened.checkpoint(numbered(400), META)
-        verify = lmdb_snapshot.verify
+        verify = SharedReader.verify
 
-        def then_write(path: Path, **how: Any) -> StoreReport:
-            found = verify(path, **how)
-            if path.name == "data.mdb":
-                with opened.store._environment.begin(write=True) as transaction:
-                    transaction.put(b"unseen", b"value", db=opened.store.data)
+        def then_write(reader: SharedReader) -> StoreReport:
+            found = verify(reader)
+            with opened.store._environment.begin(write=True) as transaction:
+                transaction.put(b"unseen", b"value", db=opened.store.data)
             return found
 
-        monkeypatch.setattr(lmdb_snapshot, "verify", then_write)
+        monkeypatch.setattr(SharedReader, "verify", then_write)
         snapshot = snapshot_of(opened)
         assert b"unseen" in opened.store.file.read_bytes()
         assert b"unseen" not in whole(snapshot)
@@ -277,7 +277,7 @@ def test_without_room_for_a_copy_a_snapshot_is_read_from_the_store(tmp_path: Pat
 def test_lmdb_itself_agrees_that_a_snapshot_is_a_store(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     (tmp_path / "copy.mdb").write_bytes(sent[1])
     with lmdb.open(str(tmp_path / "copy.mdb"), subdir=False, readonly=True, lock=False, max_dbs=4) as environment:
-        assert environment.stat()["entries"] == 3
+        assert environment.stat()["entries"] == 4
 
 
 def test_a_snapshot_that_the_log_has_overtaken_is_not_installed(

@@ -275,10 +275,10 @@ def test_the_map_does_not_grow_under_a_snapshot_that_is_being_made(
     begun, resume = threading.Event(), threading.Event()
     make_snapshot = lmdb_store.make_snapshot
 
-    def slowly(environment: lmdb.Environment, directory: Path) -> tuple[Path, SnapshotInfo]:
+    def slowly(reader, directory: Path) -> tuple[Path, SnapshotInfo]:
         begun.set()
         assert resume.wait(60)
-        return make_snapshot(environment, directory)
+        return make_snapshot(reader, directory)
 
     monkeypatch.setattr(lmdb_store, "make_snapshot", slowly)
     changes: Items = {b"%04d" % number: bytes(1000) for number in range(80)}
@@ -319,6 +319,19 @@ def test_a_checkpoint_pauses_between_batches_unless_it_is_urgent(
     assert outcome == [None]
     assert opened.contents() == {key: record for key, record in changes if record is not None}
     assert len(rests) == (0 if urgent else -(-1000 // write_batches.BATCH_ITEMS))
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_checkpoint_pauses_for_longer_while_the_node_is_busy(opened, monkeypatch, is_busy):
+    rests, clock, others = [], iter(range(1 << 20)), iter(range(1 << 20))
+    monkeypatch.setattr(lmdb_store.time, "sleep", rests.append)
+    monkeypatch.setattr(lmdb_store.time, "monotonic", lambda: float(next(clock)))
+    monkeypatch.setattr(lmdb_store.time, "process_time", lambda: lmdb_store.time.thread_time() + is_busy * next(others))
+    changes, outcome = [(b"key-%06d" % number, b"new") for number in range(2000)], []
+    opened.store.checkpoint(Changes(lambda: changes, urgent=lambda: False), StoreMeta(1), outcome.append)
+    opened.run_one()
+    assert outcome == [None]
+    assert set(rests) == {write_batches.BUSY_PAUSE_S if is_busy else write_batches.MAX_PAUSE_S}
 
 
 def test_a_batch_holds_only_one_long_record(opened: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:

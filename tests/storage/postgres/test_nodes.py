@@ -1,6 +1,7 @@
 """Nodes with a PostgreSQL store: users can query the data there, and no server failure loses any."""
 
 import os
+import random
 import shutil
 import subprocess
 import sys
@@ -11,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 import fastkv
+from bench.cluster.restart import key_of, start_cold, wait_until_stored, write
 from fastkv.cli import cli
 from fastkv.errors import OutcomeUnknown, Overloaded
 from tests.cli.conftest import free_range
@@ -266,3 +268,13 @@ def test_a_local_cluster_takes_a_connection_string(server: Server, tmp_path: Pat
         assert not server.ask("SELECT key FROM node_1.kv")
     finally:
         subprocess.run([*command, "stop", *where], env=environ, check=True)
+
+
+@pytest.mark.long
+def test_a_start_reads_little_of_the_store(server: Server, tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, extra=storage(server, verify_bytes=1 << 20)) as (node,):
+        write(node, map(key_of, range(40_000)), 500, 1, random.Random(1))
+        wait_until_stored(node)
+        node.kill()
+        start = start_cold(node)
+    assert start.store_read_bytes < start.store_bytes / 10

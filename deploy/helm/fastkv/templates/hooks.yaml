@@ -40,6 +40,7 @@ spec:
               {{- range empty $.Values.restore.standby | ternary $.Values.quotas list }}
               fastkv quota set {{ toJson .size }}
               {{- if hasKey . "db" }} --db {{ .db }} --policy {{ .policy | default "noeviction" }}{{ end }}
+              {{- if ($.Values.shards).group }} --shard {{ $.Release.Name }}{{ end }}
               {{- end }}
               {{- else }}
               # The ConfigMap still has the script of the installed chart.

@@ -284,7 +284,7 @@ cdef Py_ssize_t cursor_position(Tree tree, uint64_t cursor) except -1:
     return tree.lower_bound((<const char*>encoded)[8 - HASH_BYTES:8])
 
 
-cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count):
+cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count, bint long_values):
     cdef Py_ssize_t start = cursor_position(tree, cursor[0]), stop = tree.count
     cdef bytes last
     if count < stop - start:
@@ -295,7 +295,7 @@ cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count):
         stop = cursor_position(tree, cursor[0])     # keys with the same hash are returned together
     if stop == tree.count:
         cursor[0] = 0
-    return tree.items(start, stop)
+    return tree.items(start, stop, long_values)
 
 
 cpdef bytes encode_score(double score):

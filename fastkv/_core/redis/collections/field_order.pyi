@@ -1,4 +1,1 @@
-from typing import final
-
-@final
-class ItemCursor: ...
+"""Only Cython code uses this module."""

@@ -13,7 +13,7 @@ from libc.string cimport memmove
 
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.collections.collection cimport Collection
-from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_all
 from fastkv._core.redis.collections.tree_node cimport Node, corrupt
 from fastkv._core.redis.encoding.slices cimport empty
 
@@ -105,35 +105,32 @@ cdef bint discard_in_order(Collection fields, Key name) except -1:
 
 
 @cython.final
-cdef class ItemCursor:
-    """A cursor that reads each leaf once. See field_order.pxd."""
+@cython.internal
+cdef class RankCursor(TreeCursor):
+    """Visits the fields of a small hash by rank."""
 
-    cdef Node advance(self):
-        if self.visited == self.items.count:
-            return None
-        if self.leaves is not None:
-            self.leaf = self.leaves[self.visited]
-            self.leaf.index = self.indexes[self.visited]
-        elif self.leaf is None or self.leaf.index + 1 == self.leaf.size:
-            self.leaf = self.items.seek_at(self.visited)
-        else:
-            self.leaf.index += 1
-        self.visited += 1
-        return self.leaf
+    cdef list leaves                # by rank
+    cdef uint16_t[MAX_ORDERED_FIELDS] indexes       # within these leaves
+
+    cdef bint next_leaf(self) except -1:
+        if self.start == len(self.leaves):
+            return False
+        self.leaf, self.index = self.leaves[self.start], self.indexes[self.start]
+        self.last, self.start = self.index, self.start + 1
+        return True
 
 
-cdef ItemCursor visit_items(Collection collection):
+cdef TreeCursor visit_items(Collection collection):
     cdef uint16_t[MAX_ORDERED_FIELDS] ranks
     cdef uint16_t rank
-    cdef ItemCursor cursor = ItemCursor.__new__(ItemCursor)
-    cursor.items = collection.items
+    cdef TreeCursor by_position = visit_all(collection.items)
     if not load_ranks(collection, ranks):
-        return cursor
-    cdef list leaves = [None] * cursor.items.count
-    for rank in ranks[:cursor.items.count]:
-        if rank >= len(leaves) or leaves[rank] is not None:
+        return by_position
+    cdef RankCursor cursor = RankCursor.__new__(RankCursor)
+    cursor.tree, cursor.leaves = collection.items, [None] * collection.items.count
+    for rank in ranks[:collection.items.count]:
+        if rank >= len(cursor.leaves) or cursor.leaves[rank] is not None:
             raise corrupt(0)
-        leaves[rank] = cursor.advance()
-        cursor.indexes[rank] = <uint16_t>cursor.leaf.index
-    cursor.leaves, cursor.visited = leaves, 0
+        by_position.advance()
+        cursor.leaves[rank], cursor.indexes[rank] = by_position.leaf, <uint16_t>by_position.index
     return cursor

@@ -5,6 +5,7 @@ gets one when it outgrows that leaf, and keeps it. A small one from an old store
 """
 
 from libc.stdint cimport uint8_t
+from libc.string cimport memcpy
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u32
@@ -12,7 +13,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.collections.collection cimport (
     Collection, SCORE_BYTES, decode_score, read_hashed, read_sole_root, store_score, with_hash,
 )
-from fastkv._core.redis.collections.tree cimport Tree, open_root, root_of
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, open_root, root_of, visit_all
 from fastkv._core.redis.collections.tree_node cimport (
     ITEM_HEADER_BYTES, LEAF, MAX_INLINE_KEY_BYTES, Node, corrupt, new_store,
 )
@@ -100,13 +101,16 @@ cdef int unindex(Collection zset, Key member) except -1:
 
 cdef Tree fill_index(Collection zset, Tree index):
     """Add all members to an empty tree, and return it."""
-    cdef bytes entry
-    cdef Key name
-    for entry in zset.items.keys(0, zset.items.count):
-        if len(entry) < SCORE_BYTES:
+    cdef TreeCursor entries = visit_all(zset.items)
+    cdef uint8_t[SCORE_BYTES] score
+    cdef Key entry, name
+    while entries.advance():
+        entry = entries.key()
+        if entry.nbytes < SCORE_BYTES:
             raise corrupt(0)
-        name = with_hash(zset.context, skip(Key(entry, len(entry)), SCORE_BYTES))
-        index.set(index.seek(name), name, Key(entry, SCORE_BYTES))
+        memcpy(score, entry.at, SCORE_BYTES)
+        name = with_hash(zset.context, skip(entry, SCORE_BYTES))
+        index.set(index.seek(name), name, Key(&score[0], SCORE_BYTES))
     return index
 
 

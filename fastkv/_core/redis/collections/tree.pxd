@@ -7,8 +7,10 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.cursor cimport load_partial, load_u16
 from fastkv._core.internal_key cimport Key
-from fastkv._core.redis.collections.tree_node cimport Node, PageStore
+from fastkv._core.redis.collections.tree_node cimport IS_LONG, ITEM_HEADER_BYTES, LENGTH_MASK, Node, PageStore
+from fastkv._core.state.pages cimport load_big_endian, swap_bytes
 
 
 @cython.final
@@ -26,6 +28,7 @@ cdef class Tree:
     # The results are valid as long as the path, but only until the workspace is used again.
     cdef Key key(self, Node path) except *
     cdef Key value(self, Node path) except *
+    cdef Py_ssize_t value_length(self, Node path) except -1
     # Set the value at a path from `seek`, and return whether the key is new.
     cdef bint set(self, Node path, Key key, Key value) except -1
     cdef int delete(self, Node path) except -1
@@ -33,6 +36,8 @@ cdef class Tree:
     cdef bint discard(self, Key key) except -1
     # Insert an item before `position`, which may be `count`.
     cdef int insert(self, Py_ssize_t position, Key key, Key value) except -1
+    # Add an item at the end. A tree that is built this way has full pages.
+    cdef int append(self, Key key, Key value) except -1
     # Store the root, write what the head holds for this tree, and return its length. A root of up to `room` bytes may
     # stay in the head.
     cdef Py_ssize_t write_root(self, uint8_t* out, Py_ssize_t room) except -1
@@ -52,16 +57,67 @@ cdef class Tree:
 
     cpdef bytes key_at(self, Py_ssize_t position)
     cpdef bytes value_at(self, Py_ssize_t position)
-    # Return the items in [start, stop). `items` is flat: key, value, key, value, … These raise Abort if the result
-    # exceeds 256 MiB, so a caller that filters a long range reads it in parts.
-    cpdef list keys(self, Py_ssize_t start, Py_ssize_t stop)
-    cpdef list values(self, Py_ssize_t start, Py_ssize_t stop)
-    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop)
+    # Return the items in [start, stop) as a flat list: key, value, key, value, … Raises Abort if that exceeds the limit
+    # on intermediate results, so use a cursor for a long range. Without `long_values`, those appear empty.
+    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop, bint long_values=*)
     cpdef int insert_at(self, Py_ssize_t position, bytes key, bytes value) except -1
     cpdef int replace_at(self, Py_ssize_t position, bytes value) except -1
     cpdef int delete_range(self, Py_ssize_t start, Py_ssize_t stop) except -1
 
 
+# Reads the items of a tree one leaf at a time, and counts that work. The tree must not change meanwhile.
+cdef class TreeCursor:
+    cdef Tree tree
+    cdef Node leaf
+    cdef Py_ssize_t index           # of the current item in the leaf
+    cdef Py_ssize_t last            # of the last item to visit there
+    cdef Py_ssize_t step            # 1 or -1
+    cdef Py_ssize_t start           # the positions to visit in other leaves
+    cdef Py_ssize_t stop
+
+    # Set `leaf`, `index` and `last` for the next items, and return whether there are any.
+    cdef bint next_leaf(self) except -1
+    # Move to a key, and return whether it exists. Each call needs a greater key, and excludes `advance`.
+    cdef bint skip_to(self, Key key) except -1
+    # Return -1, 0 or 1 as the current key is less than, equal to or greater than `key`.
+    cdef int compare(self, Key key) except -2
+    cdef Key read_long_key(self) except *
+    cdef Key read_long_value(self) except *
+
+    # Move to the next item, initially to the first. Return False after the last.
+    cdef inline bint advance(self) except -1:
+        if self.index == self.last:
+            return self.next_leaf()
+        self.index += self.step
+        return True
+
+    # These are valid until the cursor moves or the workspace is used again.
+    cdef inline Key key(self) except *:
+        cdef const uint8_t* item = self.leaf.item(self.index)
+        return self.read_long_key() if load_u16(item) & IS_LONG else Key(item + ITEM_HEADER_BYTES, load_u16(item))
+
+    cdef inline Key value(self) except *:
+        cdef const uint8_t* item = self.leaf.item(self.index)
+        return self.read_long_value() if load_u16(item + 2) & IS_LONG else Key(value_address(item), load_u16(item + 2))
+
+    # Return `first_bytes` of the key, which needs no long record.
+    cdef inline uint64_t key_prefix(self) noexcept:
+        return first_bytes(self.leaf.item(self.index) + ITEM_HEADER_BYTES, load_u16(self.leaf.item(self.index)))
+
+
+cdef inline const uint8_t* value_address(const uint8_t* item) noexcept:
+    return item + ITEM_HEADER_BYTES + (load_u16(item) & LENGTH_MASK)
+
+
+cdef inline uint64_t first_bytes(const uint8_t* key, Py_ssize_t nbytes) noexcept:
+    """Return the first 8 bytes of a key, padded with zeros. If these numbers differ, they sort as the keys do."""
+    return load_big_endian(key) if nbytes >= 8 else swap_bytes(load_partial(key, nbytes))
+
+
+# Return a cursor for the positions [start, stop), in ascending or descending order.
+cdef TreeCursor visit_range(Tree tree, Py_ssize_t start, Py_ssize_t stop, bint reverse=*)
+# Return a cursor for all items.
+cdef TreeCursor visit_all(Tree tree)
 # Open a tree from the result of `write_root`.
 cdef Tree open_root(PageStore store, uint8_t number, Key root)
 # Return the root node, and read it first if necessary.

@@ -8,7 +8,7 @@ cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from fastkv._core.cursor cimport load_partial, load_u16
+from fastkv._core.cursor cimport load_u16
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.limits cimport Limit
 from fastkv._core.redis.collections.tree_node cimport (
@@ -17,13 +17,11 @@ from fastkv._core.redis.collections.tree_node cimport (
     corrupt, encode_item, load_number, new_node, store_number,
 )
 from fastkv._core.redis.encoding.slices cimport are_equal, borrow, empty, nothing, skip
-from fastkv._core.state.pages cimport load_big_endian, swap_bytes
 
 cdef enum:
     MAX_INLINE_INNER_BYTES = 256    # a head is logged for each command, and a page once per entry
+    ITEMS_PER_WORK = 2              # of a cursor
     OBJECT_BYTES = 40               # counted for each key and value of a result
-    KEYS = 1
-    VALUES = 2
 
 cdef enum Edge:                     # where in the tree an item was added
     MIDDLE
@@ -38,17 +36,21 @@ cdef class Tree:
     """A sequence of items. See tree.pxd for the methods."""
 
     cdef Node seek(self, Key key):
-        return seek_key(self, key)
+        return seek_key(self, key, True)
 
     cdef Node seek_at(self, Py_ssize_t position):
         check_range(self, position, position + 1)
-        return seek_position(self, position, nothing())
+        return seek_position(self, position, nothing(), True)
 
     cdef Key key(self, Node path) except *:
         return key_of(self, path.item(path.index))
 
     cdef Key value(self, Node path) except *:
         return value_of(self, path.item(path.index))
+
+    cdef Py_ssize_t value_length(self, Node path) except -1:
+        cdef uint64_t page = value_page(path.item(path.index))
+        return self.store.length_of_long(page) if page else self.value(path).nbytes
 
     cdef bint set(self, Node path, Key key, Key value) except -1:
         if not path.found:
@@ -63,14 +65,18 @@ cdef class Tree:
         return remove(self, path, 1)
 
     cdef bint discard(self, Key key) except -1:
-        cdef Node path = seek_key(self, key)
+        cdef Node path = self.seek(key)
         return path.found and remove(self, path, 1) > 0
 
     cdef int insert(self, Py_ssize_t position, Key key, Key value) except -1:
         check_range(self, position, position)
-        return insert(self, seek_position(self, position, key), key, value)
+        return insert(self, seek_position(self, position, key, True), key, value)
+
+    cdef int append(self, Key key, Key value) except -1:
+        return self.insert(self.count, key, value)
 
     cdef Py_ssize_t write_root(self, uint8_t* out, Py_ssize_t room) except -1:
+        self.store.flush()
         if self.root_changed or (self.count and not self.root_page):
             # A root returns to the head only with room to spare, so that it does not move with every command.
             room = room if self.root.is_leaf else min(room, <Py_ssize_t>MAX_INLINE_INNER_BYTES)
@@ -80,7 +86,7 @@ cdef class Tree:
                 self.root_page = 0
             else:
                 self.root_page = self.root_page or self.store.allocate()
-                write_node(self.store, self.root_page, self.root)
+                write_page(self.store, self.root_page, self.root)
             self.root_changed = False
         if self.root_page:
             out[0] = PAGED_ROOT
@@ -125,14 +131,19 @@ cdef class Tree:
         cdef Node path = self.seek_at(position)
         return key_bytes(self.value(path))
 
-    cpdef list keys(self, Py_ssize_t start, Py_ssize_t stop):
-        return read_range(self, start, stop, KEYS)
-
-    cpdef list values(self, Py_ssize_t start, Py_ssize_t stop):
-        return read_range(self, start, stop, VALUES)
-
-    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop):
-        return read_range(self, start, stop, KEYS | VALUES)
+    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop, bint long_values=True):
+        cdef TreeCursor cursor = visit_range(self, start, stop)
+        cdef Py_ssize_t nbytes = 0
+        cdef list result = []
+        cdef bytes key, value
+        while cursor.advance():
+            key = key_bytes(cursor.key())
+            value = key_bytes(cursor.value()) if long_values or not value_page(cursor.leaf.item(cursor.index)) else b""
+            nbytes += len(key) + len(value) + 2 * OBJECT_BYTES
+            self.store.pages.check(Limit.INTERMEDIATE_MEMORY, nbytes)
+            result.append(key)
+            result.append(value)
+        return result
 
     cpdef int insert_at(self, Py_ssize_t position, bytes key, bytes value) except -1:
         return self.insert(position, borrow(key), borrow(value))
@@ -145,7 +156,7 @@ cdef class Tree:
         if start < stop:
             check_range(self, start, stop)
         while start < stop:
-            node = seek_position(self, start, nothing())
+            node = seek_position(self, start, nothing(), True)
             while node.parent is not None and node.index == 0 and node.total <= stop - start:
                 node = node.parent          # whole subtrees are removed from their parent, in one edit
             stop -= remove(self, node, stop - start)
@@ -196,36 +207,37 @@ cdef inline int make_empty(Tree tree, Node node, uint8_t kind) except -1:
     return node.load(Key(&kind, 1))
 
 
-cdef inline int write_node(PageStore store, uint64_t number, Node node) except -1:
+cdef inline int write_page(PageStore store, uint64_t number, Node node) except -1:
     return store.write(number, node.base[0], node.slice(0, node.size))
 
 
-cdef Node load_node(Tree tree, uint64_t number, Py_ssize_t total):
-    """Read a node, and check that it has the count that refers to it. Positions are then safe to follow."""
-    cdef Node node = new_node(number, tree.store.read(number))
+cdef inline int check_node(Tree tree, Node node, Py_ssize_t total) except -1:
+    """Check that a node has the count that refers to it. Positions are then safe to follow."""
     if node.total != total or not total or node.base[0] & 0x0F != tree.number:
-        raise corrupt(number)
-    return node
+        raise corrupt(node.number)
+    return 0
 
 
 cdef Node root_of(Tree tree):
     cdef uint8_t kind = LEAF + tree.number
-    if tree.root is None:
-        tree.root = load_node(tree, tree.root_page, tree.count) if tree.root_page else new_node(0, Key(&kind, 1))
-    tree.store.pages.spend(4)
+    cdef Node root
+    if tree.root is None and tree.root_page:
+        root = new_node(tree.root_page, tree.store.read(tree.root_page))
+        check_node(tree, root, tree.count)
+        tree.root = root
+    elif tree.root is None:
+        tree.root = new_node(0, Key(&kind, 1))
+    tree.store.pages.spend(2)
     return tree.root
 
 
-cdef Node child_of(Tree tree, Node parent, Py_ssize_t i):
-    cdef Node child = load_node(tree, parent.child_page(i), parent.weight(i))
-    child.parent, child.depth = parent, parent.depth + 1
-    if child.depth > MAX_DEPTH:
+cdef inline Node child_of(Tree tree, Node parent, Py_ssize_t i, bint is_reused):
+    cdef Node child = tree.store.read_node(parent.child_page(i), is_reused)
+    check_node(tree, child, parent.weight(i))
+    if parent.depth == MAX_DEPTH:
         raise corrupt(child.number)
+    child.parent, child.depth = parent, parent.depth + 1
     return child
-
-
-cdef inline const uint8_t* value_address(const uint8_t* item) noexcept:
-    return item + ITEM_HEADER_BYTES + (load_u16(item) & LENGTH_MASK)
 
 
 cdef inline uint64_t key_page(const uint8_t* item) noexcept:
@@ -251,11 +263,6 @@ cdef inline Key value_of(Tree tree, const uint8_t* item) except *:
 
 # -- searching ---------------------------------------------------------------------------------------------------------
 
-cdef inline uint64_t first_bytes(const uint8_t* key, Py_ssize_t nbytes) noexcept:
-    """Return the first 8 bytes of a key, padded with zeros. If these numbers differ, they sort as the keys do."""
-    return load_big_endian(key) if nbytes >= 8 else swap_bytes(load_partial(key, nbytes))
-
-
 cdef inline int compare_bytes(const uint8_t* left, Py_ssize_t left_len, Key right) noexcept:
     cdef int order = memcmp(left, right.at, min(left_len, right.nbytes))
     if order:
@@ -272,12 +279,12 @@ cdef int compare(Tree tree, Node node, Py_ssize_t i, Key key) except -2:
     if key.nbytes < PREFIX_BYTES or memcmp(item + ITEM_HEADER_BYTES, key.at, PREFIX_BYTES):
         return compare_bytes(item + ITEM_HEADER_BYTES, PREFIX_BYTES, key)
     while not node.is_leaf:
-        node, i = child_of(tree, node, i), 0
+        node, i = child_of(tree, node, i, True), 0
     whole = key_of(tree, node.item(i))
     return compare_bytes(whole.at, whole.nbytes, key)
 
 
-cdef Node seek_key(Tree tree, Key key):
+cdef Node seek_key(Tree tree, Key key, bint is_reused):
     """Return the path to a key, or to the place for it."""
     cdef Node node = root_of(tree)
     cdef uint64_t found, sought = first_bytes(key.at, key.nbytes)       # they decide for hashes and scores
@@ -298,10 +305,10 @@ cdef Node seek_key(Tree tree, Key key):
             node.index = low - node.found
             return node
         node.index = low - 1
-        node = child_of(tree, node, node.index)
+        node = child_of(tree, node, node.index, is_reused)
 
 
-cdef Node seek_position(Tree tree, Py_ssize_t position, Key new_key):
+cdef Node seek_position(Tree tree, Py_ssize_t position, Key new_key, bint is_reused):
     """Return the path to a position. Between two children, the separator decides where a `new_key` belongs."""
     cdef Node node = root_of(tree)
     cdef Py_ssize_t i
@@ -318,7 +325,7 @@ cdef Node seek_position(Tree tree, Py_ssize_t position, Key new_key):
                 i -= 1
                 position = node.weight(i)
         node.index = i
-        node = child_of(tree, node, i)
+        node = child_of(tree, node, i, is_reused)
     node.index = position
     return node
 
@@ -333,43 +340,63 @@ cdef Py_ssize_t position_of(Node leaf) except -1:
     return position
 
 
-cdef list read_range(Tree tree, Py_ssize_t start, Py_ssize_t stop, int parts):
-    cdef list result = []
-    cdef Py_ssize_t i, end, nbytes = 0
-    cdef Node leaf
-    cdef bytes part
-    if start >= stop:
-        return result
-    check_range(tree, start, stop)
-    leaf = seek_position(tree, start, nothing())
-    while True:
-        end = min(leaf.size, leaf.index + stop - start)
-        tree.store.pages.spend(end - leaf.index)
-        for i in range(leaf.index, end):
-            if parts & KEYS:
-                part = key_bytes(key_of(tree, leaf.item(i)))
-                nbytes += len(part) + OBJECT_BYTES
-                result.append(part)
-            if parts & VALUES:
-                part = key_bytes(value_of(tree, leaf.item(i)))
-                nbytes += len(part) + OBJECT_BYTES
-                result.append(part)
-            tree.store.pages.check(Limit.INTERMEDIATE_MEMORY, nbytes)
-        start += end - leaf.index
-        if start == stop:
-            return result
-        leaf = next_leaf(tree, leaf)
+# -- cursors -----------------------------------------------------------------------------------------------------------
+
+@cython.freelist(8)
+@cython.no_gc
+cdef class TreeCursor:
+    """A cursor over the items of a tree. See tree.pxd."""
+
+    cdef bint next_leaf(self) except -1:
+        if self.start >= self.stop:
+            return False
+        cdef bint ascends = self.step > 0
+        cdef Node leaf = seek_position(self.tree, self.start if ascends else self.stop - 1, nothing(), False)
+        cdef Py_ssize_t count = min(self.stop - self.start, leaf.size - leaf.index if ascends else leaf.index + 1)
+        self.leaf, self.index, self.last = leaf, leaf.index, leaf.index + self.step * (count - 1)
+        if ascends:
+            self.start += count
+        else:
+            self.stop -= count
+        self.tree.store.pages.spend(1 + count // ITEMS_PER_WORK)
+        return True
+
+    cdef bint skip_to(self, Key key) except -1:
+        """Walk within a leaf, and descend only to leave it. That merges trees of similar size, and probes larger ones.
+        """
+        cdef uint64_t sought = first_bytes(key.at, key.nbytes)
+        cdef int order
+        self.tree.store.pages.spend(1)
+        while self.leaf is not None and self.index < self.leaf.size:
+            if self.key_prefix() > sought:
+                return False
+            if self.key_prefix() == sought and (order := self.compare(key)) >= 0:
+                return order == 0
+            self.index += 1
+        self.leaf = seek_key(self.tree, key, False)
+        self.index = self.leaf.index
+        return self.leaf.found
+
+    cdef int compare(self, Key key) except -2:
+        return compare(self.tree, self.leaf, self.index, key)
+
+    cdef Key read_long_key(self) except *:
+        return key_of(self.tree, self.leaf.item(self.index))
+
+    cdef Key read_long_value(self) except *:
+        return value_of(self.tree, self.leaf.item(self.index))
 
 
-cdef Node next_leaf(Tree tree, Node leaf):
-    """Advance a path to the start of the next leaf, which must exist."""
-    cdef Node node = leaf.parent
-    while node.index == node.size - 1:
-        node = node.parent
-    node.index += 1
-    while not node.is_leaf:
-        node = child_of(tree, node, node.index)
-    return node
+cdef TreeCursor visit_range(Tree tree, Py_ssize_t start, Py_ssize_t stop, bint reverse=False):
+    cdef TreeCursor cursor = TreeCursor.__new__(TreeCursor)
+    if start < stop:
+        check_range(tree, start, stop)
+    cursor.tree, cursor.start, cursor.stop, cursor.step = tree, start, stop, -1 if reverse else 1
+    return cursor
+
+
+cdef TreeCursor visit_all(Tree tree):
+    return visit_range(tree, 0, tree.count)
 
 
 # -- editing a leaf ----------------------------------------------------------------------------------------------------
@@ -436,17 +463,20 @@ cdef int transfer(Tree tree, Node node, Py_ssize_t start, Py_ssize_t stop, PageS
     for i in range(start, stop):
         if node.is_leaf:
             if key_page(node.item(i)):
-                transfer_page(tree, key_page(node.item(i)), target)
+                transfer_long(tree, key_page(node.item(i)), target)
             if value_page(node.item(i)):
-                transfer_page(tree, value_page(node.item(i)), target)
+                transfer_long(tree, value_page(node.item(i)), target)
         else:
-            child = child_of(tree, node, i)
+            child = child_of(tree, node, i, False)
             transfer(tree, child, 0, child.size, target)
-            transfer_page(tree, child.number, target)
+            if target is None:
+                tree.store.delete(child.number)
+            else:
+                write_page(target, child.number, child)
     return 0
 
 
-cdef int transfer_page(Tree tree, uint64_t number, PageStore target) except -1:
+cdef int transfer_long(Tree tree, uint64_t number, PageStore target) except -1:
     if target is None:
         return tree.store.delete(number)
     cdef Key page = tree.store.read(number)
@@ -456,7 +486,7 @@ cdef int transfer_page(Tree tree, uint64_t number, PageStore target) except -1:
 cdef int copy_pages(Tree tree, PageStore target) except -1:
     cdef Node root = root_of(tree)
     if tree.root_page:
-        write_node(target, tree.root_page, root)
+        write_page(target, tree.root_page, root)
     return transfer(tree, root, 0, root.size, target)
 
 
@@ -479,7 +509,7 @@ cdef int write_path(Tree tree, Node node, Edge edge, bint shrunk) except -1:
         elif not fits(tree, node, node.size, node.nbytes, 4):
             parent.splice(parent.index, parent.index + 1, split(tree, node, parent.item(parent.index), edge, links))
         elif not (shrunk and fits(tree, node, node.size, node.nbytes, 1) and merge_with_sibling(tree, node)):
-            write_node(tree.store, node.number, node)
+            tree.store.write_node(node)
             if node.total == parent.weight(parent.index):
                 return 0
             parent.add_to_count(node.total - parent.weight(parent.index))
@@ -500,7 +530,7 @@ cdef int set_root(Tree tree, Node root, Edge edge) except -1:
         make_empty(tree, root, INNER)
         root.splice(0, 0, links)
     while not root.is_leaf and root.size == 1:
-        child = child_of(tree, root, 0)
+        child = child_of(tree, root, 0, True)
         tree.store.delete(child.number)
         root.load(Key(child.base, child.nbytes))
     tree.count, tree.root_changed = root.total, True
@@ -558,9 +588,9 @@ cdef bint merge_with_sibling(Tree tree, Node node) except -1:
     """Merge an underfull node with a sibling, if one has room, and update the parent."""
     cdef Node parent = node.parent
     cdef Py_ssize_t i = parent.index
-    if i > 0 and merge(tree, child_of(tree, parent, i - 1), node, i - 1):
+    if i > 0 and merge(tree, child_of(tree, parent, i - 1, True), node, i - 1):
         return True
-    return i + 1 < parent.size and merge(tree, node, child_of(tree, parent, i + 1), i)
+    return i + 1 < parent.size and merge(tree, node, child_of(tree, parent, i + 1, True), i)
 
 
 cdef bint merge(Tree tree, Node left, Node right, Py_ssize_t i) except -1:
@@ -576,7 +606,7 @@ cdef bint merge(Tree tree, Node left, Node right, Py_ssize_t i) except -1:
     if left.nbytes < right.nbytes:
         kept, freed = freed, kept
     left.splice(left.size, left.size, right.slice(0, right.size))
-    write_node(tree.store, kept, left)
+    write_page(tree.store, kept, left)
     tree.store.delete(freed)
     link = parent.item(i)
     parent.splice(i, i + 2, link_to(buffer, load_u16(link), link, kept, left.total))

@@ -45,8 +45,17 @@ cdef class PageStore:
     cdef uint64_t last_old_page     # when it was opened
     cdef Py_ssize_t max_items
     cdef bint changed               # one of its trees was changed since the head was written
+    cdef list pool                  # nodes or None, by page number modulo its length; None until it is worthwhile
+    cdef Py_ssize_t loads           # the nodes that were read, and could have been kept
 
-    # Return a page, which is valid until the next call of any method.
+    # Return a node from the pool, or else read it. A leaf then joins the pool only if it `is_reused`.
+    cdef Node read_node(self, uint64_t number, bint is_reused)
+    # Write an edited node, possibly not before `flush`.
+    cdef int write_node(self, Node node) except -1
+    # Write the edited nodes of the pool, and drop it.
+    cdef int flush(self) except -1
+
+    # Return a page as it was last written, which is valid until the next call of any method.
     cdef Key read(self, uint64_t number) except *
     # Write a page from its first byte and the rest.
     cdef int write(self, uint64_t number, uint8_t kind, Key rest) except -1
@@ -54,6 +63,7 @@ cdef class PageStore:
     cdef uint64_t allocate(self) except 0
     # Return the key or value in a long record, like `read`.
     cdef Key read_long(self, uint64_t number) except *
+    cdef Py_ssize_t length_of_long(self, uint64_t number) except -1
     cdef uint64_t write_long(self, Key data) except 0
 
 
@@ -70,6 +80,7 @@ cdef class Node:
     cdef Node parent
     cdef int depth
     cdef bint is_leaf
+    cdef bint is_dirty              # it is in the pool, and newer than its page
     cdef bint found                 # the path was searched by key, and ends at that key
     cdef Py_ssize_t index           # the item at which the path continues or ends
     cdef Py_ssize_t size            # the number of its items

@@ -20,6 +20,9 @@ first child is meaningless.
 Parsing an inner node takes longer than the rest of a descent, and the next command probably needs the same node. So a
 freed inner node leaves its memory in a small cache. A page takes it only if their bytes are equal, so the cache needs
 no invalidation.
+
+A command on many elements would read and write the same pages again for each. So once it has read a few nodes, its
+`PageStore` keeps them in a *pool*, and writes the edited ones when they are evicted or the collection is saved.
 """
 
 cimport cython
@@ -39,6 +42,11 @@ from fastkv._core.redis.errors import Abort
 cdef enum:
     SPARE_BYTES = 192               # so that most insertions need no larger block
     CACHED_NODES = 127
+    NODE_BYTES = 2500               # the memory of a full node
+    UNPOOLED_LOADS = 12             # a command on one element rarely reads more nodes
+    FIRST_POOL_NODES = 64
+    MAX_POOL_NODES = 1 << 16        # they are freed without a pause
+    POOL_SHARE = 8                  # a pool takes at most this fraction of a request's memory
 
 # The fields of a freed inner node. A free slot has no `base`, and 0 bytes.
 cdef struct CachedNode:
@@ -73,6 +81,34 @@ cdef class PageStore:
     def __init__(self, Pages pages not None, Py_ssize_t max_items=MAX_ITEMS):
         self.pages, self.max_items = pages, max_items
 
+    cdef Node read_node(self, uint64_t number, bint is_reused):
+        cdef Node node = None if self.pool is None else <Node>self.pool[slot_of(self.pool, number)]
+        if node is not None and node.number == number:
+            return node
+        node = new_node(number, self.read(number))
+        if is_reused or not node.is_leaf:
+            self.loads += 1
+            if self.loads > (UNPOOLED_LOADS if self.pool is None else len(self.pool)):
+                grow_pool(self)
+            if self.pool is not None:
+                add_to_pool(self, node)
+        return node
+
+    cdef int write_node(self, Node node) except -1:
+        if self.pool is None:
+            return self.write(node.number, node.base[0], node.slice(0, node.size))
+        if not node.is_dirty:
+            add_to_pool(self, node)
+            node.is_dirty = True
+        return 0
+
+    cdef int flush(self) except -1:
+        cdef Py_ssize_t slot
+        for slot in range(0 if self.pool is None else len(self.pool)):
+            evict(self, slot)
+        self.pool, self.loads = None, 0
+        return 0
+
     cdef Key read(self, uint64_t number) except *:
         cdef uint8_t[PAGE_KEY_BYTES] key
         cdef Key page
@@ -83,10 +119,12 @@ cdef class PageStore:
 
     cdef int write(self, uint64_t number, uint8_t kind, Key rest) except -1:
         cdef uint8_t[PAGE_KEY_BYTES] key
+        discard(self, number)
         return self.pages.store(key_of(self, number, key), Key(&kind, 1), rest, number > self.last_old_page)
 
     cdef int delete(self, uint64_t number) except -1:
         cdef uint8_t[PAGE_KEY_BYTES] key
+        discard(self, number)
         return self.pages.store(key_of(self, number, key), nothing(), empty(), False)
 
     cdef uint64_t allocate(self) except 0:
@@ -100,6 +138,13 @@ cdef class PageStore:
         if page.at[0] != LONG_RECORD:
             raise corrupt(number)
         return skip(page, 1)
+
+    cdef Py_ssize_t length_of_long(self, uint64_t number) except -1:
+        cdef uint8_t[PAGE_KEY_BYTES] key
+        cdef Py_ssize_t nbytes = self.pages.length_of(key_of(self, number, key))
+        if not nbytes:
+            raise corrupt(number)
+        return nbytes - 1
 
     cdef uint64_t write_long(self, Key data) except 0:
         cdef uint64_t number = self.allocate()
@@ -118,6 +163,51 @@ cdef PageStore new_store(Pages pages, uint64_t collection, uint64_t last_page):
     store.last_page = store.last_old_page = last_page
     return store
 
+
+# -- the pool ----------------------------------------------------------------------------------------------------------
+
+cdef inline Py_ssize_t slot_of(list pool, uint64_t number) noexcept:
+    return number & (len(pool) - 1)
+
+
+cdef int grow_pool(PageStore store) except -1:
+    cdef Py_ssize_t length = FIRST_POOL_NODES if store.pool is None else 4 * len(store.pool)
+    cdef Node node
+    if length > MAX_POOL_NODES or length * NODE_BYTES * POOL_SHARE > store.pages.limits.memory_bytes:
+        return 0
+    cdef list pool = [None] * length
+    for node in store.pool or ():       # they cannot collide, because the new length is a multiple of the old
+        if node is not None:
+            pool[slot_of(pool, node.number)] = node
+    store.pool = pool
+    return 0
+
+
+cdef inline int add_to_pool(PageStore store, Node node) except -1:
+    cdef Py_ssize_t slot = slot_of(store.pool, node.number)
+    if store.pool[slot] is not node:
+        evict(store, slot)
+        store.pool[slot] = node
+    return 0
+
+
+cdef inline int evict(PageStore store, Py_ssize_t slot) except -1:
+    cdef Node node = <Node>store.pool[slot]
+    if node is not None and node.is_dirty:
+        return store.write(node.number, node.base[0], node.slice(0, node.size))
+    store.pool[slot] = None
+    return 0
+
+
+cdef inline int discard(PageStore store, uint64_t number) except -1:
+    """Remove a node from the pool, because its page is about to be written or deleted."""
+    cdef Node node = None if store.pool is None else <Node>store.pool[slot_of(store.pool, number)]
+    if node is not None and node.number == number:
+        node.is_dirty, store.pool[slot_of(store.pool, number)] = False, None
+    return 0
+
+
+# -- nodes -------------------------------------------------------------------------------------------------------------
 
 cdef inline bint are_valid(bint is_leaf, int key_field, int value_field) noexcept:
     """Return whether the lengths of an item are those that its flags and its node require."""

@@ -1,19 +1,21 @@
 """Strings as arrays of bits. Bit 0 is the most significant bit of the first byte."""
 
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 from libc.string cimport memcpy, memset
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.cursor cimport load_u64
+from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport (
-    REDIS_VALUE_BYTES, clamp_span, open_string, padded_copy, read_part, text_of, write_part,
+    REDIS_VALUE_BYTES, clamp_span, open_string, read_part, write_part,
 )
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.encoding.slices cimport borrow, empty, is_option, skip
+from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
 
 from fastkv._core.redis.declarations.command_spec import Spec
@@ -21,8 +23,30 @@ from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.declarations.key_specs import ONE_KEY, KeyRange
 
 cdef extern from *:
+    """
+    #define FASTKV_COUNT_BLOCKS \\
+        long long count = 0; \\
+        for (unsigned long long w[4]; blocks--; at += 32) { \\
+            memcpy(w, at, 32); \\
+            count += __builtin_popcountll(w[0]) + __builtin_popcountll(w[1]) \\
+                + __builtin_popcountll(w[2]) + __builtin_popcountll(w[3]); \\
+        } \\
+        return count;
+
+    #ifdef __x86_64__       /* where the instruction is optional */
+    __attribute__((target("popcnt")))
+    static long long fastkv_popcnt_blocks(const unsigned char *at, size_t blocks) { FASTKV_COUNT_BLOCKS }
+    #endif
+
+    static long long fastkv_count_blocks(const unsigned char *at, size_t blocks) {
+    #ifdef __x86_64__
+        if (__builtin_cpu_supports("popcnt")) return fastkv_popcnt_blocks(at, blocks);
+    #endif
+        FASTKV_COUNT_BLOCKS
+    }
+    """
     ctypedef long long int128_t "__int128"      # holds the sum of any field and increment
-    int popcount "__builtin_popcountll"(unsigned long long bits) nogil
+    int64_t count_blocks "fastkv_count_blocks"(const uint8_t* at, size_t blocks) nogil      # of 256 bits
 
 cdef enum:
     BYTES_PER_WORK = 128
@@ -30,6 +54,9 @@ cdef enum:
 
 cdef enum Action:
     GET, SET, INCRBY
+
+cdef enum Operator:
+    AND, OR, XOR, NOT
 
 cdef enum Overflow:
     WRAP, SATURATE, FAIL
@@ -42,6 +69,8 @@ cdef struct Step:
     int width
     int64_t offset
     int64_t operand
+
+cdef dict OPERATORS = {b"and": AND, b"or": OR, b"xor": XOR, b"not": NOT}
 
 
 cdef int64_t to_offset(bytes text, int unit=1) except -1:
@@ -105,23 +134,27 @@ cdef Key read_bits(Context c, Key key, int64_t start, int64_t stop) except *:
 cdef int64_t count_bits(Key data, int64_t start, int64_t stop) noexcept:
     cdef int64_t count = 0
     while start < stop:
-        if start & 7 or stop - start < 64:
+        if start & 7 or stop - start < 256:
             count += bit_at(data, start)
             start += 1
         else:
-            count += popcount(load_u64(data.at + (start >> 3)))
-            start += 64
+            count += count_blocks(data.at + (start >> 3), (stop - start) >> 8)
+            start += (stop - start) & ~255
     return count
+
+
+cdef inline uint64_t differing_bits(const uint8_t* at, uint64_t word) noexcept:
+    """Return 0 if four words all equal `word`."""
+    return load_u64(at) ^ word | load_u64(at + 8) ^ word | load_u64(at + 16) ^ word | load_u64(at + 24) ^ word
 
 
 cdef int64_t find_bit(Key data, int64_t start, int64_t stop, bint bit) noexcept:
     """Return the first offset in [start, stop) that has this bit, or `stop`."""
     cdef uint64_t without = 0 if bit else ~(<uint64_t>0)
     while start < stop and bit_at(data, start) != bit:
-        if not start & 7 and stop - start >= 64 and load_u64(data.at + (start >> 3)) == without:
-            start += 64
-        else:
-            start += 1
+        start += 1
+        while not start & 7 and stop - start >= 256 and not differing_bits(data.at + (start >> 3), without):
+            start += 256
     return start
 
 
@@ -166,41 +199,58 @@ cdef int bitpos(Context c, Arguments arguments) except -1:
     return c.reply.integer(found if found < stop or (not bit and arguments.count <= 4) else -1)
 
 
-cdef void combine(bytes result, bytes source, Key operation) noexcept:
+cdef inline uint64_t combine_words(uint64_t left, uint64_t right, Operator operation) noexcept:
+    if operation == AND:
+        return left & right
+    return left | right if operation == OR else left ^ right if operation == XOR else ~right
+
+
+cdef void combine(bytes result, Key source, Operator operation) noexcept:
     """Apply an operation to `result`, which is at least as long as `source`."""
     cdef uint8_t* out = result
-    cdef const uint8_t* other = source
-    cdef Py_ssize_t i, nbytes = len(source)
-    if is_option(operation, "and"):
-        for i in range(nbytes):
-            out[i] &= other[i]
-        memset(out + nbytes, 0, len(result) - nbytes)
-    elif is_option(operation, "or"):
-        for i in range(nbytes):
-            out[i] |= other[i]
-    elif is_option(operation, "xor"):
-        for i in range(nbytes):
-            out[i] ^= other[i]
-    else:
-        for i in range(nbytes):
-            out[i] = ~other[i]
+    cdef Py_ssize_t i, whole_bytes = source.nbytes & ~7
+    for i in range(0, whole_bytes, 8):
+        store_u64(out + i, combine_words(load_u64(out + i), load_u64(source.at + i), operation))
+    for i in range(whole_bytes, source.nbytes):
+        out[i] = <uint8_t>combine_words(out[i], source.at[i], operation)
+    if operation == AND:
+        memset(out + source.nbytes, 0, len(result) - source.nbytes)
+
+
+cdef bytes padded_copy(Context c, Key data, Py_ssize_t nbytes):
+    """Return a copy with at least `nbytes`, which the caller may modify. This does not pause."""
+    nbytes = max(nbytes, data.nbytes)
+    c.check_length(nbytes)
+    c.workspace.work += nbytes >> 9
+    cdef bytes copy = PyBytes_FromStringAndSize(NULL, nbytes)
+    memcpy(<char*>copy, data.at, data.nbytes)
+    memset(<char*>copy + data.nbytes, 0, nbytes - data.nbytes)
+    return copy
+
+
+cdef Key read_source(Context c, Key key) except *:
+    cdef Value value = c.inspect_typed(key, KeyType.TYPE_STRING)
+    return empty() if value is None else value.stored
 
 
 cdef int bitop(Context c, Arguments arguments) except -1:
-    cdef bytes source, result, operation = arguments[1], target = arguments[2]
-    if operation.lower() not in (b"and", b"or", b"xor", b"not"):
+    cdef bytes result, target = arguments[2]
+    cdef Py_ssize_t i
+    cdef Key source
+    if arguments[1].lower() not in OPERATORS:
         raise ReplyError(SYNTAX)
-    if is_option(borrow(operation), "not") and arguments.count != 4:
+    cdef Operator operation = OPERATORS[arguments[1].lower()]
+    if operation == NOT and arguments.count != 4:
         raise ReplyError(b"ERR BITOP NOT must be called with a single source key.")
-    result = padded_copy(c, text_of(c.get_typed(arguments.at(3), KeyType.TYPE_STRING)), 0)
-    if is_option(borrow(operation), "not"):
-        combine(result, result, borrow(operation))
-    for key in arguments[4:]:
-        source = text_of(c.get_typed(borrow(key), KeyType.TYPE_STRING))
-        if len(source) > len(result):
-            result = padded_copy(c, result, len(source))
+    result = padded_copy(c, read_source(c, arguments.at(3)), 0)
+    if operation == NOT:
+        combine(result, borrow(result), NOT)
+    for i in range(4, arguments.count):
         c.workspace.spend(len(result) // BYTES_PER_WORK)
-        combine(result, source, borrow(operation))
+        source = read_source(c, arguments.at(i))
+        if source.nbytes > len(result):
+            result = padded_copy(c, borrow(result), source.nbytes)
+        combine(result, source, operation)
     if result:
         c.put(borrow(target), KeyType.TYPE_STRING, borrow(result), 0)
         c.notify(borrow(target), EVENT_SET)

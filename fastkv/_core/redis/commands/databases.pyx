@@ -8,8 +8,8 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, PRIVATE_DB, RECORD_HEADER_BYTES, Status
-from fastkv._core.cursor cimport load_u16
-from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
+from fastkv._core.cursor cimport load_u32
+from fastkv._core.internal_key cimport Key, KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
 from fastkv._core.limits cimport Limit, change_memory
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport record_lease, record_type
@@ -21,7 +21,7 @@ from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ON
 from fastkv._core.redis.helpers.arguments cimport to_cursor, to_integer
 from fastkv._core.redis.helpers.glob cimport matches
 from fastkv._core.redis.helpers.sampling cimport invalid_scan_option
-from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.encoding.slices cimport borrow, empty, is_option
 from fastkv._core.redis.staging.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.keyspace cimport Keyspace
@@ -33,13 +33,16 @@ from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
 from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.helpers.glob import literal_prefix
 from fastkv._core.redis.helpers.scan_cursors import cursor_for
-from fastkv._core.state.store.store_lookup import TooLong
+from fastkv._core.state.store.store_lookup import Span, TooLong
+from fastkv._core.state.views.range_view import read_now
+from fastkv.model.shard_map import slot_of_range
 
 cdef enum:
     PAGE_KEYS = 256
+    MIN_CHUNK_KEYS = 16
+    CHUNK_KEYS = 1024
     PAGE_BYTES = 1 << 20
-    WORK_PER_KEY = 4
-    ITEM_HEADER_BYTES = 8           # see `TableView.scan`
+    ITEM_HEADER_BYTES = 8           # of a chunk; see range_view.pyx
     UNLIMITED = 0x7FFF_FFFF
     MAX_SEARCHED_KEYS = 20_000      # for an unknown cursor, on the leader
     MAX_SCAN_COUNT = 100_000        # COUNT is a hint
@@ -52,11 +55,23 @@ DIRECT_FLUSH = b"flush:direct"
 
 cdef bytes FIRST_KEY = b"\0"
 cdef bytes NEEDS_RANGES = b"ERR the keys must be deleted by range"
+cdef bytes ON_OTHER_SHARDS = (
+    b"CROSSSLOT %b in a script or a transaction cannot reach the other shards; nothing was changed, send it alone")
 
 
 cdef inline bint is_lone_read(Context c) noexcept:
     """Return whether a command delays no write, so that only each of its pages has a time limit."""
     return c.workspace.on_expired != DELETE_EXPIRED and not c.in_script
+
+
+cdef int require_whole_range(Context c, bytes start, bytes end) except -1:
+    """Raise Abort if a script or a transaction would take this shard's keys in a range for all of them."""
+    if not (c.spans_shards and c.is_nested) or c.workspace.table.slots is None:
+        return 0
+    slot = slot_of_range(start, end)
+    if c.workspace.table.slots.is_partial if slot is None else not c.workspace.table.slots.has(slot):
+        raise Abort(ON_OTHER_SHARDS % c.command.name.upper(), Status.CROSS_SLOT)
+    return 0
 
 
 cdef bytes internal(uint8_t db, bytes key):
@@ -83,6 +98,7 @@ cdef class Search:
         self.c, self.pattern, self.found = c, pattern, []
         self.start, self.end = prefix or FIRST_KEY, prefix_end(prefix)
         c.authorize_range(c.db, self.start, self.end, c.access)
+        require_whole_range(c, self.start, self.end)
         c.workspace.require_applied()
         if c.workspace.table.slots is not None and c.workspace.table.slots.is_restored:
             raise Abort(c.shared.redirect(0), Status.NO_SLOTS)
@@ -91,39 +107,39 @@ cdef class Search:
         """Examine `limit` applied keys from `start`, and changed ones among them. Return the last if more follow."""
         cdef Workspace workspace = self.c.workspace
         cdef KeyBuffer buffer
-        cdef bytes items, last = None, first = internal(self.c.db, start), position = first
+        cdef bytes chunk, last = None, first = internal(self.c.db, start), position = first
         cdef bytes end = key_bytes(to_internal_end(self.c.db, self.end, len(self.end), &buffer))
-        cdef bint more = first < end, is_page = limit < UNLIMITED
+        cdef bint is_page = limit < UNLIMITED
         cdef Py_ssize_t count
-        while more and limit > 0:
-            items, count, last, more = workspace.table.scan_now(
-                position, end, min(limit, PAGE_KEYS), PAGE_BYTES, False, True)
-            self.add_applied(items)
-            position = last + b"\0"
-            limit -= max(count, len(items) * PAGE_KEYS // PAGE_BYTES)       # a very long key counts as several
+        while position < end and limit > 0:
+            # One key more shows whether the range ends here. The least size passes deleted keys quickly.
+            count = min(max(limit + 1, <int64_t>MIN_CHUNK_KEYS), <int64_t>CHUNK_KEYS)
+            span = Span(position, end, False, count, PAGE_BYTES, RECORD_HEADER_BYTES)
+            chunk, count, position = read_now(workspace.table, span, limit)
+            last = self.add_applied(chunk) or last
+            limit -= max(count, len(chunk) * PAGE_KEYS // PAGE_BYTES)       # a very long key counts as several
             workspace.check_time()  # a scan may pass many deleted keys
             if is_lone_read(self.c):
                 workspace.began_s = 0
-            if is_page and self.found_bytes > self.c.reply.limit_bytes // 2:
+            if is_page and last is not None and self.found_bytes > self.c.reply.limit_bytes // 2:
                 break
-        self.add_changed(first, position if more else end)
-        return key_bytes(to_user(last, len(last))) if more else None
+        self.add_changed(first, last + b"\0" if position < end else end)
+        return key_bytes(to_user(last, len(last))) if position < end else None
 
-    cdef int add_applied(self, bytes items) except -1:
+    cdef bytes add_applied(self, bytes chunk):
+        """Add the keys of a chunk that have not changed since, and return its last internal key, if it has one."""
         cdef Changes changes = self.c.workspace.changes
-        cdef KeyBuffer buffer
+        cdef const uint8_t* at = chunk
+        cdef const uint8_t* end = at + len(chunk)
         cdef const uint8_t* record
-        cdef Py_ssize_t key_at, at = 0
-        cdef bytes key
-        while at < len(items):
-            record = <const uint8_t*>items + at + ITEM_HEADER_BYTES
-            key_at = at + ITEM_HEADER_BYTES + RECORD_HEADER_BYTES
-            at = key_at + load_u16(<const uint8_t*>items + at)
-            key = items[key_at:at]
-            self.c.workspace.spend(WORK_PER_KEY)
-            if changes.find(to_internal(self.c.db, key, len(key), &buffer)) == NULL:
-                self.add(key, record_type(record), record_lease(record))
-        return 0
+        cdef Key key = empty()
+        while at < end:
+            key = Key(at + ITEM_HEADER_BYTES, load_u32(at))
+            record = key.at + key.nbytes
+            at = record + load_u32(at + 4)
+            if changes.find(key) == NULL:
+                self.add(to_user(key.at, key.nbytes), record_type(record), record_lease(record))
+        return key_bytes(key)
 
     cdef int add_changed(self, bytes start, bytes end) except -1:
         cdef Py_ssize_t before = len(self.found)
@@ -133,27 +149,27 @@ cdef class Search:
         for name in self.c.workspace.changes.keys():
             change = self.c.workspace.changes.find(borrow(name)) if start <= name < end else NULL
             if change != NULL and change.kind != DELETED:
-                self.add(key_bytes(to_user(name, len(name))), change.key_type, change.lease)
+                self.add(to_user(name, len(name)), change.key_type, change.lease)
         if len(self.found) > before:
             self.found.sort()
         return 0
 
-    cdef int add(self, bytes key, uint8_t key_type, uint64_t lease) except -1:
-        if self.c.workspace.table.slots is not None and not self.c.workspace.table.slots.has(hash_slot(borrow(key))):
+    cdef int add(self, Key key, uint8_t key_type, uint64_t lease) except -1:
+        if self.c.workspace.table.slots is not None and not self.c.workspace.table.slots.has(hash_slot(key)):
             return 0
         if lease and not self.with_expired and self.c.workspace.is_expired(lease):
             if self.c.workspace.on_expired == WAIT_FOR_EXPIRY:
                 # A long read keeps its time when it is retried, so the log catches up although keys keep expiring.
-                raise TooLong() if self.c.workspace.table.may_restart else KeyExpired(key)
+                raise TooLong() if self.c.workspace.table.may_restart else KeyExpired(key_bytes(key))
             self.c.workspace.uses_time = True
-        elif self.wanted_type in (None, type_name(key_type).lower()) and matches(
-                self.c.workspace, self.pattern, key):
-            self.found_bytes += len(key)
+        elif matches(self.c.workspace, self.pattern, key) and (
+                self.wanted_type is None or self.wanted_type == type_name(key_type).lower()):
+            self.found_bytes += key.nbytes
             if self.is_direct_flush and self.found_bytes > MAX_DIRECT_FLUSH_BYTES:
                 raise Abort(NEEDS_RANGES)
             self.c.reply.check_limit(self.found_bytes)
             self.c.workspace.check(Limit.INTERMEDIATE_MEMORY, self.found_bytes + FOUND_KEY_BYTES * len(self.found))
-            self.found.append(key)
+            self.found.append(key_bytes(key))
         return 0
 
     cdef int write_found(self) except -1:
@@ -254,6 +270,7 @@ cdef int64_t count_keys(Context c) except -1:
 
 
 cdef int dbsize(Context c, Arguments arguments) except -1:
+    require_whole_range(c, FIRST_KEY, b"")
     return c.reply.integer(count_keys(c))
 
 

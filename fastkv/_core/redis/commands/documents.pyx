@@ -5,11 +5,12 @@ from libc.stdint cimport INT64_MAX
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
-from fastkv._core.redis.json.text cimport Budget, Text
+from fastkv._core.redis.json.text cimport COPIED_BYTES_PER_WORK, Budget, Text
 from fastkv._core.redis.encoding.slices cimport borrow
 from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_JSON_SET
@@ -57,23 +58,36 @@ cdef int store(Context c, Key key, Value old, bytes data) except -1:
 
 
 cdef int write_reply(Context c, reply) except -1:
-    c.workspace.spend(1)
+    c.workspace.spend(1 + (len(reply) // COPIED_BYTES_PER_WORK if type(reply) is bytes else 0))
     if reply is None or type(reply) is bytes:
         return c.reply.bulk(reply)
     if isinstance(reply, call.Status):
         return c.reply.status(bytes(reply))
     if type(reply) is list:
-        c.reply.array(len(reply))
-        for each in reply:
-            write_reply(c, each)
-        return 0
+        return write_array(c, len(reply), reply)
+    if type(reply) is call.Items:
+        return write_array(c, reply.count, reply.elements)
     return c.reply.integer(reply) if type(reply) is int and reply <= INT64_MAX else c.reply.number(reply)
+
+
+cdef int write_array(Context c, Py_ssize_t count, elements) except -1:
+    c.reply.array(count)
+    for each in elements:
+        write_reply(c, each)
+        count -= 1
+    invariant(count == 0, "an array has another length than its header")
+    return 0
 
 
 cdef int run(Context c, Arguments arguments) except -1:
     cdef Call current = Call.__new__(Call)
     current.c, current.budget, current.protocol = c, Budget(c.workspace), c.reply.protocol
-    return write_reply(c, handlers[c.command.name](current, arguments[1:]))
+    cdef list copies = []
+    cdef Py_ssize_t index
+    for index in range(1, arguments.count):
+        c.workspace.spend(1 + arguments.at(index).nbytes // COPIED_BYTES_PER_WORK)
+        copies.append(key_bytes(arguments.at(index)))
+    return write_reply(c, handlers[c.command.name](current, copies))
 
 
 cdef inline bint is_root(Key path, char root) noexcept:

@@ -5,12 +5,14 @@ element as the type's own commands would, and checks what those commands guarant
 """
 
 cimport cython
+from libc.math cimport isnan
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
+from libc.string cimport memcpy
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.encoding.argument_list cimport Arguments
-from fastkv._core.redis.collections.collection cimport Collection, create_collection, hashed
+from fastkv._core.redis.collections.collection cimport Collection, create_collection, hashed, with_hash
 from fastkv._core.redis.collections.field_order cimport set_in_order
 from fastkv._core.redis.collections.hash_fields cimport last_field_deadline_ms, set_field_deadline
 from fastkv._core.redis.collections.member_index cimport add_member
@@ -22,7 +24,7 @@ from fastkv._core.redis.commands.stream_state cimport (
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer
 from fastkv._core.redis.json.text cimport Budget
-from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.encoding.slices cimport borrow, empty, is_option
 from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_RESTORE
 
@@ -40,6 +42,7 @@ cdef dict KEY_TYPES = {
     "list": KeyType.TYPE_LIST, "hash": KeyType.TYPE_HASH, "set": KeyType.TYPE_SET, "zset": KeyType.TYPE_SORTED_SET,
     "stream": KeyType.TYPE_STREAM,
 }
+cdef tuple PLAIN_KINDS = (1, 2, 4, 5)       # a count and the elements: those of DUMP, and most large ones of Redis
 cdef dict UNSUPPORTED = {           # by the kind of the payload, or by the tag of a stream's row
     **dict.fromkeys((6, 7), b"the value of a Redis module, which fastkv does not support"),
     245: b"functions; use FUNCTION RESTORE",
@@ -111,19 +114,44 @@ def _checked_rows(Context c, rows):
         yield row
 
 
-cdef int add_element(Context c, Collection target, tuple row) except -1:
-    cdef bytes element = row[0]
+cdef int add_element(Context c, Collection target, Key element, Key value, double score) except -1:
+    """Add an element. Only that of a hash has a value, and only that of a sorted set a score."""
+    cdef Key name
     if target.key_type == KeyType.TYPE_LIST:
-        return target.items.insert_at(target.items.count, b"", element)
+        return target.items.append(empty(), element)
     if target.key_type == KeyType.TYPE_SORTED_SET:
-        return require(add_member(target, borrow(element), float(row[1])))
+        return require(not isnan(score) and add_member(target, element, score))
+    name = with_hash(c, element)
     if target.key_type == KeyType.TYPE_SET:
-        return require(target.items.put(hashed(element), b"") is None)
-    cdef bytes name = hashed(element), value = row[1]
+        return require(target.items.set(target.items.seek(name), name, empty()))
+    return require(set_in_order(target, name, value))
+
+
+cdef int add_row(Context c, Collection target, tuple row) except -1:
+    cdef bytes element = row[0], value = row[1] if len(row) > 1 else b""
     if len(row) > 2:
         require(0 < int(row[2]) <= last_field_deadline_ms())
-        set_field_deadline(target, name, c.workspace.from_unix(int(row[2])))
-    return require(set_in_order(target, borrow(name), borrow(value)))
+        set_field_deadline(target, hashed(element), c.workspace.from_unix(int(row[2])))
+    cdef double score = float(value) if target.key_type == KeyType.TYPE_SORTED_SET else 0
+    return add_element(c, target, borrow(element), borrow(value), score)
+
+
+cdef int add_plain_elements(Context c, Collection target, cursor) except -1:
+    """Add the elements of one of PLAIN_KINDS. Decoding them into rows would take longer than that."""
+    cdef bytes element, value = b""
+    cdef double score = 0
+    read_string = cursor.string
+    for _ in range(cursor.length()):
+        element = read_string()
+        if target.key_type == KeyType.TYPE_HASH:
+            value = read_string()
+        elif target.key_type == KeyType.TYPE_SORTED_SET:
+            value = cursor.read(sizeof(double))
+            memcpy(&score, <const char*>value, sizeof(double))
+        c.check_length(max(len(element), len(value) if target.key_type == KeyType.TYPE_HASH else 0))
+        c.workspace.spend(len(element) // 128)
+        add_element(c, target, borrow(element), borrow(value), score)
+    return 0
 
 
 cdef int fill_stream(Context c, Stream stream, rows) except -1:
@@ -138,7 +166,7 @@ cdef int fill_stream(Context c, Stream stream, rows) except -1:
             entry_id = to_id(row[1])
             require(entry_id > top and len(row) > 2)
             top = entry_id
-            stream.entries.insert(stream.entries.count, borrow(top), pack_fields(c, Arguments(list(row)), 2))
+            stream.entries.append(borrow(top), pack_fields(c, Arguments(list(row)), 2))
         elif tag == b"state":
             stream.last, stream.max_deleted = decode_id(to_id(row[1])), decode_id(to_id(row[3]))
             stream.entries_added = to_int64(row[2])
@@ -178,15 +206,18 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
     valkey_kind = kinds.VALKEY_EXPIRING_HASH        # the later kinds are only Redis'
     require(kind in DECODERS and (kind < valkey_kind or cursor.is_from_valkey == (kind == valkey_kind)))
     name, decode = DECODERS[kind]
-    target, rows = create_collection(c, key, KEY_TYPES[name]), _checked_rows(c, decode(cursor))
+    target = create_collection(c, key, KEY_TYPES[name])
     target.lease = lease
     if target.key_type == KeyType.TYPE_STREAM:
         stream = as_stream(c, target)
-        fill_stream(c, stream, rows)
+        fill_stream(c, stream, _checked_rows(c, decode(cursor)))
         stream.save()
     else:
-        for row in rows:
-            add_element(c, target, row)
+        if kind in PLAIN_KINDS:
+            add_plain_elements(c, target, cursor)
+        else:
+            for row in _checked_rows(c, decode(cursor)):
+                add_row(c, target, row)
         require(target.items.count > 0)
         target.save()
     return require(not cursor.left_bytes)

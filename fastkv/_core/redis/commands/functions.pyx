@@ -17,6 +17,7 @@ from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.scripting cimport Scripts, check_flags, run_with_flags, to_flags, to_key_count
 from fastkv._core.redis.context cimport Context, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.helpers.arguments cimport wrong_arity
+from fastkv._core.redis.encoding.slices cimport borrow
 from fastkv._core.redis.helpers.glob cimport matches
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 
@@ -206,7 +207,8 @@ def _list(Context c, dict catalog, list words):
 
 cdef bint is_match(Context c, bytes pattern, str name) except -1:
     c.workspace.spend(10 + len(pattern))
-    return matches(c.workspace, pattern.lower(), name.lower().encode())
+    cdef bytes text = name.lower().encode()
+    return matches(c.workspace, pattern.lower(), borrow(text))
 
 
 cdef int write_functions(Context c, dict functions) except -1:

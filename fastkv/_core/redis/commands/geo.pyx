@@ -2,24 +2,26 @@
 
 cimport cython
 from libc.math cimport llrint
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.codes cimport KeyType
+from fastkv._core.decimal cimport write_decimal
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
-    Collection, SCORE_BYTES, create_collection, decode_score, encode_score, open_collection,
+    Collection, SCORE_BYTES, create_collection, decode_score, encode_score, open_collection, store_score,
 )
 from fastkv._core.redis.collections.member_index cimport seek_member
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_range
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.geohash cimport (
     Area, Point, distance_between, distance_within, is_valid, point_at, score_of, score_ranges, standard_geohash,
 )
-from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, append_entry, save_result, zadd
+from fastkv._core.redis.commands.sorted_sets cimport append_entry, save_result, zadd
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport format_integer, format_long_double, to_double, to_integer
-from fastkv._core.redis.helpers.sorting cimport count_row, sort_rows
-from fastkv._core.redis.encoding.slices cimport borrow, is_option, nothing
+from fastkv._core.redis.helpers.sorting cimport Rows, new_rows
+from fastkv._core.redis.encoding.slices cimport borrow, is_option, nothing, skip
 from fastkv._core.state.changes.key_events cimport EVENT_GEORADIUSSTORE, EVENT_GEOSEARCHSTORE
 
 from fastkv._core.redis.declarations.command_spec import Spec
@@ -77,7 +79,12 @@ cdef bint find_point(Collection index, bytes member, Point* point) except -1:
 
 
 cdef int write_distance(Context c, double distance) except -1:
-    return c.reply.bulk(b"%d.%04d" % divmod(llrint(distance * 10_000), 10_000))
+    cdef uint8_t[48] text
+    cdef int64_t rounded = llrint(distance * 10_000)
+    cdef Py_ssize_t point = write_decimal(rounded // 10_000, text)
+    write_decimal(10_000 + rounded % 10_000, text + point)      # the point replaces the leading 1
+    text[point] = b"."
+    return c.reply.string(Key(&text[0], point + 5))
 
 
 cdef int write_point(Context c, Point point) except -1:
@@ -264,64 +271,70 @@ cdef Search begin_search(Context c, Arguments arguments, Dialect dialect):
     return search
 
 
-cdef list best_rows(Context c, Search search, list rows):
+cdef Rows best_rows(Search search, Rows rows):
     if search.order != UNSORTED:
-        rows = sort_rows(c.workspace, rows)
-    return rows[:search.count] if search.count else rows
+        rows.sort()
+    return rows.first(search.count) if 0 < search.count < rows.count else rows
 
 
-cdef list find_rows(Context c, Search search):
-    """Return the result as rows of sort key, entry and distance in meters. Equal keys are in the order of the index."""
-    cdef Py_ssize_t position, stop, nbytes = 0
+cdef Rows find_rows(Context c, Search search):
+    """Return the result as rows of a sort key and an entry, whose numbers are the distances in meters."""
+    cdef Rows rows = new_rows(c.workspace)
+    cdef uint8_t[SCORE_BYTES] sort_key
+    cdef TreeCursor entries
     cdef double distance
-    cdef list rows = []
-    cdef bytes entry
-    for low, high in score_ranges(&search.area):
-        stop = search.index.items.lower_bound(encode_score(high))
-        for position in range(search.index.items.lower_bound(encode_score(low)), stop, BATCH_ENTRIES):
-            for entry in search.index.items.keys(position, min(position + BATCH_ENTRIES, stop)):
-                c.workspace.spend(WORK_PER_POINT)
-                distance = distance_within(&search.area, point_at(decode_score(entry)))
-                if distance >= 0:
-                    count_row(c.workspace, &nbytes, len(entry))
-                    rows.append((distance * <int>search.order, entry, distance))
-                if search.takes_any and len(rows) == search.count:
-                    return best_rows(c, search, rows)
-            if search.count and (len(rows) - MIN_SURPLUS_ROWS) // 2 > search.count:
-                rows, nbytes = best_rows(c, search, rows), 0
-                for _, entry, _ in rows:
-                    count_row(c.workspace, &nbytes, len(entry))
-    return best_rows(c, search, rows)
+    cdef Tree tree
+    cdef Key entry
+    for low, high in () if search.index is None else score_ranges(&search.area):
+        tree = search.index.items
+        entries = visit_range(tree, tree.lower_bound(encode_score(low)), tree.lower_bound(encode_score(high)))
+        while entries.advance():
+            c.workspace.spend(WORK_PER_POINT)
+            entry = entries.key()
+            distance = distance_within(&search.area, point_at(decode_score(entry.at)))
+            if distance >= 0:
+                rows.add(store_score(sort_key, distance * <int>search.order), entry, distance)
+            if search.takes_any and rows.count == search.count:
+                return best_rows(search, rows)
+            if search.count and (rows.count - MIN_SURPLUS_ROWS) // 2 > search.count:
+                rows = best_rows(search, rows)
+    return best_rows(search, rows)
 
 
-cdef int write_rows(Context c, Search search, list rows) except -1:
+cdef int write_rows(Context c, Search search, Rows rows) except -1:
     cdef int details = search.with_distance + search.with_hash + search.with_point
-    cdef bytes entry
-    c.reply.array(len(rows))
-    for _, entry, distance in rows:
+    cdef Py_ssize_t i
+    cdef Key entry
+    c.reply.array(rows.count)
+    for i in range(rows.count):
         c.workspace.spend(WORK_PER_POINT * (1 + details))
+        entry = skip(rows.text(i), SCORE_BYTES)
         if details:
             c.reply.array(1 + details)
-        c.reply.bulk(entry[SCORE_BYTES:])
+        c.reply.string(skip(entry, SCORE_BYTES))
         if search.with_distance:
-            write_distance(c, distance / search.unit)
+            write_distance(c, rows.row(i).number / search.unit)
         if search.with_hash:
-            c.reply.integer(<int64_t>decode_score(entry))
+            c.reply.integer(<int64_t>decode_score(entry.at))
         if search.with_point:
-            write_point(c, point_at(decode_score(entry)))
+            write_point(c, point_at(decode_score(entry.at)))
     return 0
 
 
-cdef int store_rows(Context c, Search search, list rows) except -1:
+cdef int store_rows(Context c, Search search, Rows rows) except -1:
     cdef Collection result = create_collection(c, search.destination, KeyType.TYPE_SORTED_SET)
-    cdef list entries = []
-    cdef bytes entry
-    while rows:
-        c.workspace.spend(WORK_PER_POINT)
-        _, entry, distance = rows.pop()
-        entries.append(encode_score(distance / search.unit) + entry[SCORE_BYTES:] if search.stores_distance else entry)
-    for entry in sort_rows(c.workspace, entries):
-        append_entry(result, entry)
+    cdef Rows entries = new_rows(c.workspace)
+    cdef uint8_t[SCORE_BYTES] encoded
+    cdef Py_ssize_t i
+    cdef double score
+    cdef Key entry
+    for i in range(rows.count):
+        entry = skip(rows.text(i), SCORE_BYTES)
+        score = rows.row(i).number / search.unit if search.stores_distance else decode_score(entry.at)
+        entries.add(store_score(encoded, score), skip(entry, SCORE_BYTES), 0)
+    entries.sort()
+    for i in range(entries.count):
+        append_entry(result, entries.text(i))
     return save_result(c, result, EVENT_GEOSEARCHSTORE if search.dialect == SEARCH_STORE else EVENT_GEORADIUSSTORE)
 
 
@@ -333,7 +346,7 @@ cdef int finish_search(Context c, Search search, Py_ssize_t at) except -1:
     search.check_options()
     if search.count and search.order == UNSORTED and not search.takes_any:
         search.order = ASCENDING
-    cdef list rows = [] if search.index is None else find_rows(c, search)
+    cdef Rows rows = find_rows(c, search)
     return write_rows(c, search, rows) if search.destination.at == NULL else store_rows(c, search, rows)
 
 

@@ -38,28 +38,32 @@ cdef inline int64_t cell_of(double degrees, double limit) noexcept:
 
 
 cdef inline double middle_of(uint64_t cell, double limit) noexcept:
-    cdef double low = ldexp(cell, -GRID_BITS) * (2 * limit) - limit
-    cdef double high = ldexp(cell + 1, -GRID_BITS) * (2 * limit) - limit
+    cdef double low = <double>cell / <double>GRID_CELLS * (2 * limit) - limit
+    cdef double high = <double>(cell + 1) / <double>GRID_CELLS * (2 * limit) - limit
     return min((low + high) / 2, limit)
 
 
-cdef inline uint64_t interleave(uint64_t column, uint64_t row) noexcept:
-    cdef uint64_t bits = 0
-    cdef int i
-    for i in range(GRID_BITS + 1):
-        bits |= (column >> i & 1) << (2 * i + 1) | (row >> i & 1) << (2 * i)
-    return bits
+cdef inline uint64_t spread_bits(uint64_t bits) noexcept:
+    """Move the low 32 bits to the even positions, by splitting ever shorter groups."""
+    bits = (bits | bits << 16) & 0x0000FFFF0000FFFFULL
+    bits = (bits | bits << 8) & 0x00FF00FF00FF00FFULL
+    bits = (bits | bits << 4) & 0x0F0F0F0F0F0F0F0FULL
+    bits = (bits | bits << 2) & 0x3333333333333333ULL
+    return (bits | bits << 1) & 0x5555555555555555ULL
 
 
 cdef inline uint64_t even_bits(uint64_t bits) noexcept:
-    """Pack the bits at even positions, by joining ever longer neighbouring groups."""
-    cdef uint64_t ones = ~(<uint64_t>0)
-    cdef int width = 1
-    while width < 32:
-        bits &= ones // ((1ULL << width) + 1)
-        bits |= bits >> width
-        width *= 2
-    return bits & 0xFFFF | bits >> 16 & 0xFFFF0000ULL
+    """Undo `spread_bits`, and ignore the bits at odd positions."""
+    bits &= 0x5555555555555555ULL
+    bits = (bits | bits >> 1) & 0x3333333333333333ULL
+    bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0FULL
+    bits = (bits | bits >> 4) & 0x00FF00FF00FF00FFULL
+    bits = (bits | bits >> 8) & 0x0000FFFF0000FFFFULL
+    return (bits | bits >> 16) & 0xFFFFFFFFULL
+
+
+cdef inline uint64_t interleave(uint64_t column, uint64_t row) noexcept:
+    return spread_bits(column) << 1 | spread_bits(row)
 
 
 cdef inline uint64_t score_of(Point point) noexcept:

@@ -9,8 +9,9 @@ from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, hashed, open_collection, open_or_create, read_hashed,
 )
-from fastkv._core.redis.collections.field_order cimport ItemCursor, MAX_ORDERED_FIELDS, visit_items
+from fastkv._core.redis.collections.field_order cimport MAX_ORDERED_FIELDS, visit_items
 from fastkv._core.redis.collections.hash_fields cimport SCHEDULE, count_expired, is_expired, live_value, put_field
+from fastkv._core.redis.collections.tree cimport TreeCursor
 from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
@@ -148,7 +149,7 @@ cdef int hstrlen(Context c, Arguments arguments) except -1:
         return c.reply.integer(0)
     cdef bytes name = hashed(arguments[2])
     cdef Node path = fields.items.seek(borrow(name))
-    return c.reply.integer(fields.items.value(path).nbytes)       # without copying a long value
+    return c.reply.integer(fields.items.value_length(path))
 
 
 cdef inline Py_ssize_t length_of(Collection fields) except -1:
@@ -162,22 +163,20 @@ cdef int hlen(Context c, Arguments arguments) except -1:
 cdef int write_fields(Context c, Key key, bint with_names, bint with_values) except -1:
     cdef Collection fields = read_hash(c, key)
     cdef Py_ssize_t length = length_of(fields)
-    cdef Node path
     if with_names and with_values:
         c.reply.map(length)
     else:
         c.reply.array(length)
     if not length:
         return 0
-    cdef ItemCursor cursor = visit_items(fields)
-    while (path := cursor.advance()) is not None:
-        c.workspace.spend(1)
-        if length < fields.items.count and is_expired(fields, key_bytes(fields.items.key(path))):
+    cdef TreeCursor cursor = visit_items(fields)
+    while cursor.advance():
+        if length < fields.items.count and is_expired(fields, key_bytes(cursor.key())):
             continue
         if with_names:
-            c.reply.string(skip(fields.items.key(path), HASH_BYTES))
+            c.reply.string(skip(cursor.key(), HASH_BYTES))
         if with_values:
-            c.reply.string(fields.items.value(path))
+            c.reply.string(cursor.value())
     return 0
 
 
@@ -196,11 +195,10 @@ cdef int hgetall(Context c, Arguments arguments) except -1:
 cdef list in_order(Collection fields, list found):
     """Sort a flat list of fields and values as HGETALL does."""
     cdef dict values = dict(zip(found[::2], found[1::2]))
-    cdef ItemCursor cursor = visit_items(fields)
+    cdef TreeCursor cursor = visit_items(fields)
     cdef list ordered = []
-    cdef Node path
-    while (path := cursor.advance()) is not None:
-        field = key_bytes(skip(fields.items.key(path), HASH_BYTES))
+    while cursor.advance():
+        field = key_bytes(skip(cursor.key(), HASH_BYTES))
         if field in values:
             ordered += field, values[field]
     return ordered
@@ -240,6 +238,7 @@ cdef int hrandfield(Context c, Arguments arguments) except -1:
     cdef int64_t count = 1 if arguments.count == 2 else to_signed_count(arguments.at(2))
     cdef Py_ssize_t position
     cdef Collection fields
+    cdef Node path
     if with_values and (arguments.count > 4 or not is_option(arguments.at(3), b"withvalues")):
         raise ReplyError(SYNTAX)
     if with_values and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:
@@ -253,9 +252,10 @@ cdef int hrandfield(Context c, Arguments arguments) except -1:
     for position in positions:
         if in_pairs:
             c.reply.array(2)
-        write_name(c, fields.items.key_at(position))
+        path = fields.items.seek_at(position)
+        write_name(c, fields.items.key(path))
         if with_values:
-            c.reply.bulk(fields.items.value_at(position))
+            c.reply.string(fields.items.value(path))
     return 0
 
 

@@ -13,18 +13,19 @@ algorithms for HyperLogLog sketches" (2017), section 3.
 
 cimport cython
 from libc.math cimport INFINITY, llround, log, sqrt
-from libc.stdint cimport INT64_MIN, int64_t, uint64_t, uint8_t
+from libc.stdint cimport INT64_MIN, int64_t, uint16_t, uint64_t, uint8_t
 from libc.string cimport memcmp, memcpy, memset
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport (
-    Cursor, cursor_init, cursor_left, load_partial, load_u16, load_u64, read_u8, store_u16, store_u64,
+    Cursor, cursor_init, cursor_left, load_partial, load_u16, load_u32, load_u64, read_u8, store_u16, store_u64,
 )
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, hash_key, key_bytes
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport update
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow
 from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_PFADD
 
@@ -33,6 +34,22 @@ from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.declarations.key_specs import ALL_KEYS, ONE_KEY
 
 cdef extern from *:
+    """
+    typedef uint64_t fastkv_groups __attribute__((vector_size(16), aligned(8), may_alias));
+
+    /* Raise the registers of two groups to those at `at`. A group is the upper 48 bits of a word; the rest is 0. */
+    static inline void fastkv_raise_groups(uint64_t *groups, const uint8_t *at) {
+        const uint64_t top = 0x8208208208200000;                    /* the highest bit of each register */
+        uint64_t first, second;
+        memcpy(&first, at - 2, 8);
+        memcpy(&second, at + 4, 8);
+        fastkv_groups ours = *(fastkv_groups *)groups, theirs = {first, second}, different = ours ^ theirs;
+        fastkv_groups wins = (theirs | top) - (ours & ~top);        /* by their other bits */
+        wins = (wins ^ ((wins ^ theirs) & different)) & top;
+        *(fastkv_groups *)groups = ours ^ (different & (wins | (wins - (wins >> 5))));
+    }
+    """
+    void raise_groups "fastkv_raise_groups"(uint64_t* groups, const uint8_t* at) nogil
     int trailing_zeros "__builtin_ctzll"(unsigned long long bits) nogil
 
 cdef enum:
@@ -41,6 +58,9 @@ cdef enum:
     REGISTER_BITS = 6
     REGISTER_MASK = (1 << REGISTER_BITS) - 1
     MAX_RANK = 65 - INDEX_BITS
+    GROUP_BYTES = 6                 # eight registers, which are handled as one word
+    GROUPS = REGISTERS >> 3
+    PAIRS = 1 << 2 * REGISTER_BITS  # the values of two registers
     ENCODING_AT = 4
     COUNT_AT = 8
     HEADER_BYTES = 16
@@ -51,12 +71,14 @@ cdef enum:
     MAX_VALUE_RUN = 4
     LONG_ZEROS = 0x40
     VALUE_RUN = 0x80
-    WORK_PER_PASS = 200             # over all registers
+    CACHED_ESTIMATES = 256
+    WORK_PER_PASS = 100             # over all registers
 
 cdef enum Encoding:
     DENSE, SPARSE
 
 cdef uint64_t STALE_COUNT = 1ULL << 63
+cdef list estimates = [(b"", 0)] * CACHED_ESTIMATES      # recent strings and their estimates, by the hash of the key
 cdef bytes NOT_A_SKETCH = b"WRONGTYPE Key is not a valid HyperLogLog string value."
 cdef bytes CORRUPT = b"INVALIDOBJ Corrupted HLL object detected"
 
@@ -97,6 +119,17 @@ cdef double tau(double x) noexcept:
     return total / 3
 
 
+cdef inline uint64_t load_group(const uint8_t* at) noexcept:
+    return load_u32(at) | <uint64_t>load_u16(at + 4) << 32
+
+
+cdef inline void raise_all(uint64_t* groups, const uint8_t* dense) noexcept:
+    """Raise the registers of all groups to those of a dense string."""
+    cdef Py_ssize_t i
+    for i in range(GROUPS // 2):
+        raise_groups(groups + 2 * i, dense + HEADER_BYTES + 2 * GROUP_BYTES * i)
+
+
 @cython.final
 cdef class Sketch:
     """The registers of a HyperLogLog, kept as a dense string. A new one is empty."""
@@ -127,21 +160,32 @@ cdef class Sketch:
         cdef uint64_t bits = hash_element(element)
         return self.raise_rank(bits % REGISTERS, 1 + trailing_zeros(bits >> INDEX_BITS | 1ULL << (MAX_RANK - 1)))
 
-    cdef int merge(self, Sketch other) except -1:
-        cdef int index = other.next_used(0)
-        while index < REGISTERS:
-            self.raise_rank(index, other.rank_at(index))
-            index = other.next_used(index + 1)
-        self.must_be_dense |= other.must_be_dense
-        return 0
+    cdef void merge(self, uint64_t* groups) noexcept:
+        """Raise the registers to those that `raise_all` has collected."""
+        cdef Py_ssize_t i
+        raise_all(groups, self.dense)
+        for i in range(GROUPS):
+            store_u64(self.dense + HEADER_BYTES + i * GROUP_BYTES, groups[i] >> 16)
+        self.must_be_dense = True
 
     cdef int64_t estimate(self) noexcept:
         cdef int[REGISTER_MASK + 1] counts
+        cdef uint16_t[PAIRS] pairs      # counting two registers at a time halves the increments
         cdef double registers = REGISTERS
-        cdef int index, rank
+        cdef uint64_t group
+        cdef int i, rank
         memset(counts, 0, sizeof(counts))
-        for index in range(REGISTERS):
-            counts[self.rank_at(index)] += 1
+        memset(pairs, 0, sizeof(pairs))
+        for i in range(GROUPS):
+            group = load_group(self.dense + HEADER_BYTES + i * GROUP_BYTES)
+            pairs[group & 0xFFF] += 1
+            pairs[group >> 12 & 0xFFF] += 1
+            pairs[group >> 24 & 0xFFF] += 1
+            pairs[group >> 36] += 1
+        for i in range(PAIRS):
+            if pairs[i]:
+                counts[i & REGISTER_MASK] += pairs[i]
+                counts[i >> REGISTER_BITS] += pairs[i]
         cdef double total = registers * tau(1 - counts[<int>MAX_RANK] / registers)
         for rank in range(MAX_RANK - 1, 0, -1):
             total = (total + counts[rank]) / 2
@@ -229,9 +273,21 @@ cdef int save(Context c, Key key, Value old, Sketch sketch) except -1:
 
 cdef Sketch load_union(Context c, Arguments arguments):
     cdef Sketch union = load(c, find_sketch(c, arguments.at(1)))
+    cdef uint64_t[GROUPS] groups
+    cdef bint has_dense = False
     cdef Py_ssize_t i
+    cdef Value value
+    memset(groups, 0, sizeof(groups))
     for i in range(2, arguments.count):
-        union.merge(load(c, find_sketch(c, arguments.at(i))))
+        c.workspace.spend(WORK_PER_PASS)
+        value = find_sketch(c, arguments.at(i))
+        if value is not None and value.stored.at[<int>ENCODING_AT] == DENSE:
+            raise_all(groups, value.stored.at)
+            has_dense = True
+        elif value is not None:
+            union.read_sparse(value.stored)
+    if has_dense:
+        union.merge(groups)
     return union
 
 
@@ -248,11 +304,26 @@ cdef int pfadd(Context c, Arguments arguments) except -1:
     return c.reply.integer(changed)
 
 
+cdef int64_t cached_estimate(Context c, Key key, Value value) except? -1:
+    """Return the estimate for a result of `find_sketch`. The cache compares the strings, so it is never outdated."""
+    cdef Py_ssize_t slot = hash_key(key.at, key.nbytes) % CACHED_ESTIMATES
+    cdef bytes string
+    cdef int64_t estimate
+    string, estimate = estimates[slot]
+    if not are_equal(borrow(string), value.stored):
+        string = key_bytes(value.stored) if value.stored.nbytes <= DENSE_BYTES else b""
+        estimate = load(c, value).estimate()
+        estimates[slot] = string, estimate
+    return estimate
+
+
 cdef int pfcount(Context c, Arguments arguments) except -1:
     cdef Value value = find_sketch(c, arguments.at(1))
     if arguments.count == 2 and value is not None and not load_u64(value.stored.at + COUNT_AT) & STALE_COUNT:
         return c.reply.integer(load_u64(value.stored.at + COUNT_AT))
-    return c.reply.integer(load_union(c, arguments).estimate())
+    if arguments.count > 2 or value is None:
+        return c.reply.integer(load_union(c, arguments).estimate())
+    return c.reply.integer(cached_estimate(c, arguments.at(1), value))
 
 
 cdef int pfmerge(Context c, Arguments arguments) except -1:

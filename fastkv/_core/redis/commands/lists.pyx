@@ -7,7 +7,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, open_collection, open_or_create
-from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_range
 from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY
@@ -29,9 +29,6 @@ cdef enum Side:
     LEFT
     RIGHT
 
-cdef enum:
-    PART = 32                       # elements that are read at a time; each can be as long as a value
-
 
 cdef inline Collection open_list(Context c, Key key):
     return open_collection(c, key, KeyType.TYPE_LIST)
@@ -49,22 +46,18 @@ cdef inline int64_t magnitude(int64_t number) noexcept:
     return number if number >= 0 else -number
 
 
-cdef list read_part(Tree items, int side, Py_ssize_t start, Py_ssize_t stop):
-    """Return the first elements of [start, stop). The positions and the order are as seen from `side`."""
-    cdef list part
-    stop = min(stop, start + PART)
+cdef inline TreeCursor visit_from(Tree items, int side, Py_ssize_t start, Py_ssize_t stop):
+    """Return a cursor for [start, stop). The positions and the order are as seen from `side`."""
     if side == LEFT:
-        return items.values(start, stop)
-    part = items.values(items.count - stop, items.count - start)
-    part.reverse()
-    return part
+        return visit_range(items, start, stop)
+    return visit_range(items, items.count - stop, items.count - start, True)
 
 
 cdef int write_range(Context c, Tree items, int side, Py_ssize_t start, Py_ssize_t stop) except -1:
+    cdef TreeCursor elements = visit_from(items, side, start, stop)
     c.reply.array(stop - start)
-    while start < stop:
-        c.reply.bulks(read_part(items, side, start, stop))
-        start += PART
+    while elements.advance():
+        c.reply.string(elements.value())
     return 0
 
 
@@ -294,24 +287,22 @@ cdef int ltrim(Context c, Arguments arguments) except -1:
 
 # -- by value ----------------------------------------------------------------------------------------------------------
 
-cdef list search(Context c, Tree items, bytes wanted, int side, int64_t skip, int64_t limit, int64_t max_length):
+cdef list search(Tree items, Key wanted, int side, int64_t skip, int64_t limit, int64_t max_length):
     """Return the positions of an element, in the order in which a search from `side` finds them.
 
     Ignore the first `skip`. Stop after `limit` positions or `max_length` comparisons, unless that is 0.
     """
     cdef list positions = []
-    cdef Py_ssize_t offset = 0, stop = min(max_length, items.count) if max_length else items.count
-    cdef bytes element
-    while offset < stop:
-        c.workspace.spend(4)
-        for element in read_part(items, side, offset, stop):
-            if element == wanted:
-                skip -= 1
-                if skip < 0:
-                    positions.append(offset if side == LEFT else items.count - 1 - offset)
-                    if len(positions) == limit:
-                        return positions
-            offset += 1
+    cdef Py_ssize_t offset = 0
+    cdef TreeCursor elements = visit_from(items, side, 0, min(max_length, items.count) if max_length else items.count)
+    while elements.advance():
+        if are_equal(elements.value(), wanted):
+            skip -= 1
+            if skip < 0:
+                positions.append(offset if side == LEFT else items.count - 1 - offset)
+                if len(positions) == limit:
+                    break
+        offset += 1
     return positions
 
 
@@ -338,7 +329,7 @@ cdef int lpos(Context c, Arguments arguments) except -1:
     found = open_list(c, arguments.at(1))
     if found is not None:
         positions = search(
-            c, found.items, arguments[2], LEFT if rank > 0 else RIGHT, magnitude(rank) - 1, 1 if count < 0 else count,
+            found.items, arguments.at(2), LEFT if rank > 0 else RIGHT, magnitude(rank) - 1, 1 if count < 0 else count,
             max_length)
     if count < 0:
         return c.reply.integer(positions[0]) if positions else c.reply.null()
@@ -357,7 +348,7 @@ cdef int linsert(Context c, Arguments arguments) except -1:
     found = open_list(c, arguments.at(1))
     if found is None:
         return c.reply.integer(0)
-    positions = search(c, found.items, arguments[3], LEFT, 0, 1, 0)
+    positions = search(found.items, arguments.at(3), LEFT, 0, 1, 0)
     if not positions:
         return c.reply.integer(-1)
     c.check_length(arguments.at(4).nbytes)
@@ -384,7 +375,7 @@ cdef int lrem(Context c, Arguments arguments) except -1:
     cdef list positions
     if found is None:
         return c.reply.integer(0)
-    positions = search(c, found.items, arguments[3], LEFT if count > 0 else RIGHT, 0, magnitude(count), 0)
+    positions = search(found.items, arguments.at(3), LEFT if count > 0 else RIGHT, 0, magnitude(count), 0)
     if count > 0:
         positions.reverse()
     if positions:

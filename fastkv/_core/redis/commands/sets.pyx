@@ -1,21 +1,24 @@
 """Set commands."""
 
 cimport cython
-from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.stdint cimport int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.decimal cimport read_strict_decimal
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.limits cimport Limit
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, HASH_BYTES, create_collection, hashed, open_collection, open_or_create, read_hashed, with_hash,
 )
-from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_all
+from fastkv._core.redis.collections.tree_merge cimport PATH_BYTES, TreeMerge, merge_trees
+from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, POPS_AT_RANDOM, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_count, to_cursor, to_integer
-from fastkv._core.redis.helpers.hashed_items cimport PART, delete_names, write_name, write_names
+from fastkv._core.redis.helpers.hashed_items cimport delete_names, write_name, write_names
 from fastkv._core.redis.helpers.pops cimport UNDO_SADD, copy_popped
 from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.encoding.slices cimport are_equal, borrow, empty, is_option
@@ -40,52 +43,45 @@ cdef inline Py_ssize_t size_of(Tree members) noexcept:
     return 0 if members is None else members.count
 
 
-cdef inline bint contains(Tree members, bytes key) except -1:
-    return members is not None and members.find(key) >= 0
+cdef inline bint contains(Context c, Tree members, Key member) except -1:
+    return members is not None and members.seek(with_hash(c, member)).found
 
 
-cdef inline bint read_member(bytes key, int64_t* number) noexcept:
-    """Return whether a hashed member is an integer, and set `number` to it."""
-    cdef const uint8_t* at = key
-    return len(key) > HASH_BYTES and read_strict_decimal(at + HASH_BYTES, len(key) - HASH_BYTES, number)
-
-
-cdef list sort_integers(object keys):
-    """Return hashed members in ascending order if Redis would keep them in an intset, or else None."""
+cdef bint add_integer(dict integers, Key key) except -1:
+    """Add a hashed member to `integers` under its number. Return False if Redis could not keep it in an intset."""
     cdef int64_t number = 0
-    cdef dict by_number = {}
-    if len(keys) > MAX_INTSET_MEMBERS:
+    if len(integers) == MAX_INTSET_MEMBERS or key.nbytes <= HASH_BYTES:
+        return False
+    if not read_strict_decimal(key.at + HASH_BYTES, key.nbytes - HASH_BYTES, &number):
+        return False
+    integers[number] = key_bytes(key)
+    return True
+
+
+cdef dict read_intset(Tree members):
+    """Return the hashed members by number if Redis would keep them in an intset, or else None."""
+    if not 0 < size_of(members) <= MAX_INTSET_MEMBERS:
         return None
-    for key in keys:
-        if not read_member(key, &number):
+    cdef TreeCursor cursor = visit_all(members)
+    cdef dict integers = {}
+    while cursor.advance():
+        if not add_integer(integers, cursor.key()):
             return None
-        by_number[number] = key
-    return [by_number[each] for each in sorted(by_number)]
+    return integers
 
 
-cdef list read_intset(Tree members):
-    """Return `sort_integers` of a set. It stops reading at the first other member, which may be very long."""
-    cdef int64_t number = 0
-    cdef Py_ssize_t start
-    cdef list keys = []
-    if not 0 < size_of(members) <= MAX_INTSET_MEMBERS or not read_member(members.key_at(0), &number):
-        return None
-    for start in range(0, members.count, PART):
-        for key in members.keys(start, min(start + PART, members.count)):
-            if not read_member(key, &number):
-                return None
-            keys.append(key)
-    return sort_integers(keys)
+cdef int write_integers(Context c, dict integers) except -1:
+    cdef bytes key
+    c.workspace.spend(2 * len(integers))
+    for number in sorted(integers):
+        key = integers[number]
+        write_name(c, borrow(key))
+    return 0
 
 
 cdef int write_members(Context c, Tree members) except -1:
-    cdef list keys = read_intset(members)
-    if keys is None:
-        return write_names(c, members)
-    c.workspace.spend(2 * len(keys))
-    for key in keys:
-        write_name(c, key)
-    return 0
+    cdef dict integers = read_intset(members)
+    return write_names(c, members) if integers is None else write_integers(c, integers)
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
@@ -114,7 +110,7 @@ cdef int smove(Context c, Arguments arguments) except -1:
     if source is None:
         return c.reply.integer(0)
     if are_equal(source.key, arguments.at(2)):
-        return c.reply.integer(contains(source.items, key))
+        return c.reply.integer(contains(c, source.items, arguments.at(3)))
     c.access = KeyAccess.WRITES     # the reply reveals nothing of the destination
     target = open_or_create(c, arguments.at(2), KeyType.TYPE_SET)
     if source.items.pop(key) is None:
@@ -129,7 +125,8 @@ cdef int smove(Context c, Arguments arguments) except -1:
 
 cdef int spop(Context c, Arguments arguments) except -1:
     cdef Collection source
-    cdef Py_ssize_t _, position, start = c.reply.length
+    cdef Py_ssize_t _, start = c.reply.length
+    cdef Node path
     cdef int64_t count
     if arguments.count > 3:
         raise ReplyError(SYNTAX)
@@ -147,9 +144,9 @@ cdef int spop(Context c, Arguments arguments) except -1:
         c.detach(source.key)
         return c.notify(source.key, EVENT_DEL)
     for _ in range(count):
-        position = <Py_ssize_t>(c.random() % <uint64_t>source.items.count)
-        write_name(c, source.items.key_at(position))
-        source.items.delete_range(position, position + 1)
+        path = source.items.seek_at(<Py_ssize_t>(c.random() % <uint64_t>source.items.count))
+        write_name(c, source.items.key(path))
+        source.items.delete(path)
     copy_popped(c, source, UNDO_SADD, start)
     return source.save()
 
@@ -170,7 +167,7 @@ cdef int smismember(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i
     c.reply.array(arguments.count - 2)
     for i in range(2, arguments.count):
-        c.reply.integer(contains(members, hashed(arguments[i])))
+        c.reply.integer(contains(c, members, arguments.at(i)))
     return 0
 
 
@@ -184,6 +181,7 @@ cdef int srandmember(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t position
     cdef int64_t count
     cdef Tree members
+    cdef Node path
     if arguments.count > 3:
         raise ReplyError(SYNTAX)
     count = to_signed_count(arguments.at(2)) if arguments.count == 3 else 1
@@ -196,7 +194,8 @@ cdef int srandmember(Context c, Arguments arguments) except -1:
     if positions and count >= members.count:
         return write_members(c, members)
     for position in positions:
-        write_name(c, members.key_at(position))
+        path = members.seek_at(position)
+        write_name(c, members.key(path))
     return 0
 
 
@@ -215,27 +214,26 @@ cdef int sscan(Context c, Arguments arguments) except -1:
 
 @cython.final
 cdef class Result:
-    """Receives the hashed members that an operation produces: for a reply, for a new set, or only to count them."""
+    """Receives the hashed members of an operation in the order of a tree: for a reply, a new set, or to count them."""
 
     cdef Context c
-    cdef dict members               # for a reply
+    cdef bint is_reply
+    cdef dict integers              # the members of a reply while they could be an intset; otherwise None
     cdef Tree stored                # for a new set
-    cdef Py_ssize_t nbytes
-    cdef int64_t count              # of the calls of `add`
+    cdef int64_t count
     cdef int64_t limit              # an operation stops at this `count`, unless it is 0
 
     def __cinit__(self, Context c):
         self.c = c
 
-    cdef int add(self, bytes key) except -1:
+    cdef int add(self, Key key) except -1:
         self.count += 1
-        self.c.workspace.spend(1)
         if self.stored is not None:
-            self.stored.put(key, b"")
-        elif self.members is not None and key not in self.members:
-            self.members[key] = None
-            self.nbytes += len(key)
-            self.c.reply.check_limit(self.nbytes)
+            self.stored.append(key, empty())
+        elif self.is_reply:
+            write_name(self.c, key)
+            if self.integers is not None and not add_integer(self.integers, key):
+                self.integers = None
         return 0
 
 
@@ -245,18 +243,18 @@ ctypedef int (*Operation)(list sets, Result result) except -1
 
 cdef int select(Tree members, list others, bint in_others, Result result) except -1:
     """Add the members that are in all of the other sets, or in none of them."""
-    cdef Py_ssize_t start
-    cdef bytes key
-    cdef Tree other
-    for start in range(0, size_of(members), PART):
-        for key in members.keys(start, min(start + PART, members.count)):
-            for other in others:
-                if contains(other, key) != in_others:
-                    break
-            else:
-                result.add(key)
-                if result.count == result.limit:
-                    return 0
+    if members is None:
+        return 0
+    cdef TreeCursor other, cursor = visit_all(members)
+    cdef list cursors = [visit_all(each) for each in others if each is not None]
+    cdef Key key
+    while (not result.limit or result.count < result.limit) and cursor.advance():
+        key = result.c.join(cursor.key(), empty())      # the other cursors use the workspace
+        for other in cursors:
+            if other.skip_to(key) != in_others:
+                break
+        else:
+            result.add(key)
     return 0
 
 
@@ -269,29 +267,38 @@ cdef int intersection(list sets, Result result) except -1:
 
 
 cdef int union_(list sets, Result result) except -1:
-    cdef Tree members
-    for members in sets:
-        select(members, [], True, result)
+    cdef TreeMerge merge = merge_trees(sets)
+    while merge.advance():
+        if not merge.is_repeated:
+            result.add(merge.key)
     return 0
 
 
 cdef int difference(list sets, Result result) except -1:
-    return select(sets[0], [other for other in sets[1:] if other is not None], False, result)
+    return select(sets[0], sets[1:], False, result)
 
 
 cdef list read_sets(Context c, list keys):
-    return [read_set(c, borrow(key)) for key in keys]
+    cdef list sets = [read_set(c, borrow(key)) for key in keys]
+    cdef Py_ssize_t held_bytes = 0
+    cdef Tree members
+    for members in sets:
+        held_bytes += PATH_BYTES if members is not None and members.store.collection else 0
+    c.workspace.check(Limit.INTERMEDIATE_MEMORY, held_bytes)
+    return sets
 
 
 cdef int write_result(Context c, Arguments arguments, Operation operation) except -1:
     cdef Result result = Result(c)
-    cdef bytes key
-    result.members = {}
+    cdef Py_ssize_t end, start = c.reply.length
+    result.is_reply, result.integers = True, {}
     operation(read_sets(c, arguments[1:]), result)
-    c.reply.set(len(result.members))
-    for key in sort_integers(result.members) or result.members:
-        write_name(c, key)
-    return 0
+    if result.integers:
+        c.reply.length = start
+        write_integers(c, result.integers)
+    end = c.reply.length
+    c.reply.set(result.count)
+    return c.reply.move_header(start, end)
 
 
 cdef int store_result(Context c, Arguments arguments, Operation operation, int event) except -1:

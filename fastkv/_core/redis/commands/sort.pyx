@@ -3,22 +3,24 @@
 cimport cython
 from libc cimport errno
 from libc.math cimport isnan
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport strtod
 
 from fastkv._core.codes cimport KeyType, MAX_KEY_BYTES
-from fastkv._core.internal_key cimport Key
+from fastkv._core.decimal cimport read_strict_decimal
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
-    Collection, HASH_BYTES, SCORE_BYTES, create_collection, hashed, open_collection,
+    Collection, HASH_BYTES, SCORE_BYTES, create_collection, hashed, open_collection, store_score,
 )
 from fastkv._core.redis.collections.hash_fields cimport live_value
+from fastkv._core.redis.collections.tree cimport TreeCursor, visit_range
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
-from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, save_result
+from fastkv._core.redis.commands.sorted_sets cimport save_result
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_integer
-from fastkv._core.redis.helpers.sorting cimport count_row, sort_rows
-from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.helpers.sorting cimport Rows, new_rows
+from fastkv._core.redis.encoding.slices cimport borrow, empty, is_option, nothing, skip
 from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_SORTSTORE
 
@@ -39,23 +41,26 @@ cdef class Pattern:
     cdef bytes prefix
     cdef bytes suffix
     cdef bytes field                # hashed; None for a string key
+    cdef bytes found                # keeps the result of `look_up` alive
 
-    cdef bytes look_up(self, Context c, bytes element):
-        """Return the value that the pattern names for an element, or None."""
+    cdef Key look_up(self, Context c, Key element) except *:
+        """Return the value that the pattern names for an element, until the next call. It may have no address."""
         cdef bytes key
         cdef Value value
-        c.workspace.spend(2)
+        c.workspace.spend(1)
         if self.is_element:
             return element
-        if not self.has_star or len(self.prefix) + len(element) + len(self.suffix) > MAX_KEY_BYTES:
-            return None
-        key = self.prefix + element + self.suffix
+        if not self.has_star or len(self.prefix) + element.nbytes + len(self.suffix) > MAX_KEY_BYTES:
+            return nothing()
+        key = self.prefix + key_bytes(element) + self.suffix
         value = c.get(borrow(key))
         if value is None or value.key_type != (KeyType.TYPE_STRING if self.field is None else KeyType.TYPE_HASH):
-            return None
+            return nothing()
         if self.field is None:
-            return value.data
-        return live_value(open_collection(c, borrow(key), KeyType.TYPE_HASH), self.field)
+            self.found = value.data
+        else:
+            self.found = live_value(open_collection(c, borrow(key), KeyType.TYPE_HASH), self.field)
+        return nothing() if self.found is None else borrow(self.found)
 
 
 cdef Pattern to_pattern(bytes text):
@@ -115,65 +120,59 @@ cdef Options parse_options(Context c, Arguments arguments, bint may_store):
     return options
 
 
-cdef list read_elements(Context c, Collection source, Py_ssize_t start, Py_ssize_t stop, Py_ssize_t* total_bytes):
-    cdef Py_ssize_t prefix_bytes = HASH_BYTES if source.key_type == KeyType.TYPE_SET else SCORE_BYTES, end
-    cdef bint is_list = source.key_type == KeyType.TYPE_LIST
-    cdef list elements = []
-    cdef bytes item
-    while start < stop:
-        c.workspace.spend(BATCH_ENTRIES)
-        end = min(start + BATCH_ENTRIES, stop)
-        for item in source.items.values(start, end) if is_list else source.items.keys(start, end):
-            count_row(c.workspace, total_bytes, len(item))
-            elements.append(item if is_list else item[prefix_bytes:])
-        start = end
-    return elements
-
-
-cdef double to_weight(bytes text) except? -1:
+cdef double to_weight(Key text) except? -1:
     """Parse a number to sort by. A missing or empty one is 0."""
     cdef char* end = NULL
+    cdef int64_t integer = 0
     cdef double weight
-    if text is None:
-        return 0
+    if not text.nbytes or read_strict_decimal(text.at, text.nbytes, &integer):      # much faster than strtod
+        return integer
+    cdef bytes terminated = key_bytes(text)
     errno.errno = 0
-    weight = strtod(text, &end)
+    weight = strtod(terminated, &end)
     if end[0] or errno.errno == errno.ERANGE or isnan(weight):
         raise ReplyError(b"ERR One or more scores can't be converted into double")
     return weight
 
 
-cdef list sort_elements(Context c, Collection source, Options options):
-    """Return all elements in ascending order.
+cdef int add_row(Context c, Rows rows, Key element, Options options) except -1:
+    """Add a row that ends with an element. Its number is the length of what precedes that."""
+    cdef uint8_t[SCORE_BYTES] encoded
+    if options.unsorted or options.alpha and options.by is None:
+        return rows.add(element, empty(), 0)
+    element = c.join(element, empty())
+    cdef Key weight = element if options.by is None else options.by.look_up(c, element)
+    c.workspace.spend(1 + weight.nbytes // BYTES_PER_WORK)
+    if not options.alpha:           # equal numbers are ordered by element
+        return rows.add(store_score(encoded, to_weight(weight)), element, SCORE_BYTES)
+    cdef bytes key = b"" if weight.at == NULL else b"+" + key_bytes(weight)     # a missing value precedes an empty one
+    return rows.add(borrow(key), element, len(key), True)
 
-    Equal numbers are ordered by element. Equal strings keep their order, also after DESC has reversed the result.
-    """
-    cdef Py_ssize_t total_bytes = 0, i
-    cdef list rows = read_elements(c, source, 0, source.items.count, &total_bytes)
-    cdef bytes element, weight
-    if options.alpha and options.by is None:
-        return sort_rows(c.workspace, rows)
-    for i in range(len(rows)):
-        element = rows[i]
-        weight = element if options.by is None else options.by.look_up(c, element)
-        c.workspace.spend(2 + len(weight or b"") // BYTES_PER_WORK)
-        if options.alpha:
-            weight = b"" if weight is None else b"+" + weight           # a missing value precedes an empty one
-            count_row(c.workspace, &total_bytes, len(weight))
-            rows[i] = weight, -i if options.descending else i, element
+
+cdef Rows read_rows(Context c, Collection source, Py_ssize_t start, Py_ssize_t stop, Options options):
+    """Return the rows of a range in ascending order. Equal strings keep their order, also once DESC reverses them."""
+    cdef Py_ssize_t prefix_bytes = HASH_BYTES if source.key_type == KeyType.TYPE_SET else SCORE_BYTES
+    cdef bint is_list = source.key_type == KeyType.TYPE_LIST
+    cdef TreeCursor items = visit_range(source.items, start, stop, options.descending and not options.unsorted)
+    cdef Rows rows = new_rows(c.workspace)
+    while items.advance():
+        if is_list:
+            add_row(c, rows, items.value(), options)
         else:
-            rows[i] = to_weight(weight), 0, element
-    return [(<tuple>row)[2] for row in sort_rows(c.workspace, rows)]
+            add_row(c, rows, skip(items.key(), prefix_bytes), options)
+    if not options.unsorted:
+        rows.sort()
+    return rows
 
 
-cdef list select_elements(Context c, Key key, Options options):
-    """Return the elements within LIMIT, in their final order."""
+cdef Rows select_rows(Context c, Key key, Options options):
+    """Return rows in ascending order, and set `offset` and `count` to those within LIMIT."""
     cdef Value value = c.inspect(key)
     cdef Collection source
-    cdef Py_ssize_t length, start, count, total_bytes = 0
-    cdef list elements
+    cdef Py_ssize_t length, start
     if value is None:
-        return []
+        options.count = 0
+        return None
     if value.key_type not in (KeyType.TYPE_LIST, KeyType.TYPE_SET, KeyType.TYPE_SORTED_SET):
         raise ReplyError(WRONG_TYPE)
     source = open_collection(c, key, value.key_type)
@@ -181,34 +180,35 @@ cdef list select_elements(Context c, Key key, Options options):
         options.unsorted, options.alpha, options.by = False, True, None
     length = source.items.count
     start = min(max(options.offset, 0), length)
-    count = length - start if options.count < 0 else min(options.count, length - start)
+    options.count = length - start if options.count < 0 else min(options.count, length - start)
     if options.descending:
-        start = length - start - count
+        start = length - start - options.count
+    options.offset = 0 if options.unsorted else start
     if options.unsorted:
-        elements = read_elements(c, source, start, start + count, &total_bytes)
-    else:
-        elements = sort_elements(c, source, options)[start:start + count]
-    if options.descending:
-        elements.reverse()
-    return elements
+        return read_rows(c, source, start, start + options.count, options)
+    return read_rows(c, source, 0, length, options)
 
 
 cdef int sort_key(Context c, Arguments arguments, bint may_store) except -1:
     cdef Options options = parse_options(c, arguments, may_store)
-    cdef list elements = select_elements(c, arguments.at(1), options)
-    cdef Collection result
+    cdef Rows rows = select_rows(c, arguments.at(1), options)
+    cdef Collection result = None
     cdef Pattern pattern
+    cdef Py_ssize_t i, at
+    cdef Key found
     if options.destination is None:
-        c.reply.array(len(elements) * len(options.outputs))
-        for element in elements:
-            for pattern in options.outputs:
-                c.reply.bulk(pattern.look_up(c, element))
-        return 0
-    result = create_collection(c, borrow(options.destination), KeyType.TYPE_LIST)
-    for element in elements:
+        c.reply.array(options.count * len(options.outputs))
+    else:
+        result = create_collection(c, borrow(options.destination), KeyType.TYPE_LIST)
+    for i in range(options.count):
+        at = options.offset + (options.count - 1 - i if options.descending else i)
         for pattern in options.outputs:
-            result.items.insert_at(result.items.count, b"", pattern.look_up(c, element) or b"")
-    return save_result(c, result, EVENT_SORTSTORE)
+            found = pattern.look_up(c, skip(rows.text(at), <Py_ssize_t>rows.row(at).number))
+            if result is None:
+                c.reply.string(found)
+            else:
+                result.items.append(empty(), empty() if found.at == NULL else found)
+    return 0 if result is None else save_result(c, result, EVENT_SORTSTORE)
 
 
 cdef int sort(Context c, Arguments arguments) except -1:

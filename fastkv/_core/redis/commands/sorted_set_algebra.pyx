@@ -2,24 +2,26 @@
 
 cimport cython
 from libc.math cimport isnan
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
+from fastkv._core.limits cimport Limit
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
-    Collection, HASH_BYTES, create_collection, decode_score, encode_score, open_collection,
+    Collection, HASH_BYTES, SCORE_BYTES, create_collection, decode_score, open_collection, store_score,
 )
 from fastkv._core.redis.collections.member_index cimport has_index, read_index
-from fastkv._core.redis.collections.tree cimport Tree, root_of
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, root_of, visit_all
+from fastkv._core.redis.collections.tree_merge cimport PATH_BYTES, TreeMerge, merge_trees
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
-    BATCH_ENTRIES, Layout, MEMBERS, PAIRS, append_entry, layout_for, save_result, write_header,
+    Layout, MEMBERS, PAIRS, append_entry, layout_for, save_result, write_header,
 )
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.helpers.arguments cimport to_count, to_double, to_integer
-from fastkv._core.redis.helpers.sorting cimport count_row, sort_rows
-from fastkv._core.redis.encoding.slices cimport borrow, is_option
+from fastkv._core.redis.helpers.sorting cimport Rows, new_rows
+from fastkv._core.redis.encoding.slices cimport borrow, empty, is_option, skip
 from fastkv._core.redis.staging.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
 
@@ -44,18 +46,14 @@ cdef class Source:
     """An input key. Sets and sorted sets both have a tree by hashed member, so members stay hashed until the end."""
 
     cdef Tree members               # None for a missing key
+    cdef TreeCursor cursor          # likewise
     cdef Py_ssize_t count
     cdef double weight
 
-    cdef list read_batch(self, Py_ssize_t start):
-        return self.members.items(start, min(start + BATCH_ENTRIES, self.count))
-
-    cdef bytes find(self, bytes name):
-        return self.members.get(name) if self.count else None
-
-    cdef double weigh(self, bytes value) noexcept:
-        """Return the weighted score for a value of the tree. It is NaN for infinity times zero."""
-        return self.weight * decode_score(value) if value else self.weight
+    cdef double weigh(self, TreeCursor cursor) except? -1:
+        """Return the weighted score at a cursor. It is NaN for infinity times zero."""
+        cdef Key value = cursor.value()
+        return self.weight * decode_score(value.at) if value.nbytes else self.weight
 
 
 cdef Source open_source(Context c, Key key, Py_ssize_t* held_bytes):
@@ -71,8 +69,10 @@ cdef Source open_source(Context c, Key key, Py_ssize_t* held_bytes):
         zset = open_collection(c, key, KeyType.TYPE_SORTED_SET)
         source.members = read_index(zset)
         if not has_index(zset):
-            count_row(c.workspace, held_bytes, root_of(zset.items).nbytes + HASH_BYTES * zset.items.count)
-    source.count = source.members.count
+            held_bytes[0] += root_of(zset.items).nbytes + HASH_BYTES * zset.items.count
+    held_bytes[0] += PATH_BYTES if source.members.store.collection else 0
+    c.workspace.check(Limit.INTERMEDIATE_MEMORY, held_bytes[0])
+    source.count, source.cursor = source.members.count, visit_all(source.members)
     return source
 
 
@@ -84,7 +84,13 @@ cdef class Query:
     cdef Aggregate aggregate
     cdef bint with_scores
     cdef int64_t limit              # 0 is unlimited
-    cdef Py_ssize_t result_bytes
+    cdef Rows result                # its entries, and their scores with the sign of zero; None if they are only counted
+    cdef int64_t count
+
+    cdef int add(self, Key name, double score) except -1:
+        cdef uint8_t[SCORE_BYTES] encoded
+        self.count += 1
+        return 0 if self.result is None else self.result.add(store_score(encoded, score), skip(name, HASH_BYTES), score)
 
     cdef double combine(self, double total, double score) noexcept:
         if self.aggregate == SUM:
@@ -110,13 +116,14 @@ cdef Query parse_query(Context c, Arguments arguments, Py_ssize_t at, int accept
     """Parse the arguments from `numkeys`, which is `arguments[at]`."""
     cdef Query query = Query.__new__(Query)
     cdef int64_t key_count = to_integer(arguments.at(at))
-    cdef Py_ssize_t remaining
+    cdef Py_ssize_t remaining, held_bytes = 0
     cdef Source source
     if key_count < 1:
         raise ReplyError(b"ERR at least 1 input key is needed for '%b' command" % arguments[0].lower())
     if key_count >= arguments.count - at:
         raise ReplyError(SYNTAX)
-    query.sources = [open_source(c, borrow(key), &query.result_bytes) for key in arguments[at + 1:at + 1 + key_count]]
+    query.sources = [open_source(c, borrow(key), &held_bytes) for key in arguments[at + 1:at + 1 + key_count]]
+    query.result = None if accepted & LIMITED else new_rows(c.workspace)
     at += 1 + key_count
     while at < arguments.count:
         remaining = arguments.count - at - 1
@@ -141,127 +148,105 @@ cdef Query parse_query(Context c, Arguments arguments, Py_ssize_t at, int accept
 
 cdef list smallest_first(Context c, list sources):
     """Order the sources as Redis does. The order decides how a sum is rounded."""
+    cdef Rows rows = new_rows(c.workspace)
+    cdef uint8_t[SCORE_BYTES] encoded
     cdef Py_ssize_t i
-    cdef list rows = [((<Source>sources[i]).count, i) for i in range(len(sources))]
-    return [sources[i] for _, i in sort_rows(c.workspace, rows)]
+    for i in range(len(sources)):
+        rows.add(store_score(encoded, (<Source>sources[i]).count), empty(), i)
+    rows.sort()
+    return [sources[<Py_ssize_t>rows.row(i).number] for i in range(rows.count)]
 
 
-# -- the operations, which return scores by hashed member --------------------------------------------------------------
+# -- the operations, which fill the result of a query and return it ----------------------------------------------------
 
-cdef dict unite(Context c, Query query, list sources):
-    cdef dict result = {}
-    cdef Source source
-    cdef Py_ssize_t start, i
-    cdef list batch
-    cdef double score
-    for source in sources:
-        for start in range(0, source.count, BATCH_ENTRIES):
-            batch = source.read_batch(start)
-            c.workspace.spend(len(batch))
-            for i in range(0, len(batch), 2):
-                score, total = zero_if_nan(source.weigh(batch[i + 1])), result.get(batch[i])
-                if total is None:
-                    count_row(c.workspace, &query.result_bytes, len(batch[i]))
-                result[batch[i]] = score if total is None else query.combine(total, score)
-    return result
-
-
-cdef dict union_of(Context c, Query query):
-    return unite(c, query, smallest_first(c, query.sources))
+cdef Query union_of(Context c, Query query):
+    cdef list sources = smallest_first(c, query.sources)
+    cdef TreeMerge merge = merge_trees([(<Source>source).members for source in sources])
+    cdef Key name = empty()
+    cdef double score, total = 0
+    while merge.advance():
+        score = zero_if_nan((<Source>sources[merge.source]).weigh(merge.cursor))
+        if merge.is_repeated:
+            total = query.combine(total, score)
+            continue
+        if name.nbytes:
+            query.add(name, total)
+        name, total = c.join(merge.key, empty()), score
+    if name.nbytes:
+        query.add(name, total)
+    return query
 
 
-cdef dict intersection_of(Context c, Query query):
-    cdef dict result = {}
-    cdef list others = smallest_first(c, query.sources), batch
+cdef Query intersection_of(Context c, Query query):
+    cdef list others = smallest_first(c, query.sources)
     cdef Source smallest = others.pop(0), source
-    cdef Py_ssize_t start, i
-    cdef bytes value
     cdef double score
-    for start in range(0, smallest.count, BATCH_ENTRIES):
-        batch = smallest.read_batch(start)
-        c.workspace.spend(len(batch))
-        for i in range(0, len(batch), 2):
-            score = zero_if_nan(smallest.weigh(batch[i + 1]))
-            for source in others:
-                value = source.find(batch[i])
-                if value is None:
-                    break
-                score = query.combine(score, source.weigh(value))
-            else:
-                count_row(c.workspace, &query.result_bytes, len(batch[i]))
-                result[batch[i]] = score
-                if len(result) == query.limit:
-                    return result
-    return result
-
-
-cdef dict difference_of(Context c, Query query):
-    cdef dict result = unite(c, query, query.sources[:1])
-    cdef Source source
-    cdef Py_ssize_t start
-    for source in query.sources[1:]:
-        if source.count < len(result):
-            for start in range(0, source.count, BATCH_ENTRIES):
-                c.workspace.spend(BATCH_ENTRIES)
-                for name in source.read_batch(start)[::2]:
-                    result.pop(name, None)
+    cdef Key name
+    while smallest.count and (not query.limit or query.count < query.limit) and smallest.cursor.advance():
+        name, score = c.join(smallest.cursor.key(), empty()), zero_if_nan(smallest.weigh(smallest.cursor))
+        for source in others:
+            if not source.cursor.skip_to(name):
+                break
+            score = query.combine(score, source.weigh(source.cursor))
         else:
-            for name in list(result):
-                if source.find(name) is not None:
-                    del result[name]
-    return result
+            query.add(name, score)
+    return query
+
+
+cdef Query difference_of(Context c, Query query):
+    cdef Source source, first = query.sources[0]
+    cdef list others = [source for source in query.sources[1:] if source.count]
+    cdef Key name
+    while first.count and first.cursor.advance():
+        name = c.join(first.cursor.key(), empty())
+        for source in others:
+            if source.cursor.skip_to(name):
+                break
+        else:
+            query.add(name, first.weigh(first.cursor))
+    return query
 
 
 # -- results -----------------------------------------------------------------------------------------------------------
 
-cdef list in_order(Context c, dict result):
-    """Return a result as sorted pairs of score and member, and empty it."""
-    cdef list rows = []
-    cdef bytes name
-    while result:
-        c.workspace.spend(2)
-        name, score = result.popitem()
-        rows.append((score, name[HASH_BYTES:]))
-    return sort_rows(c.workspace, rows)
-
-
-cdef int write_result(Context c, dict result, bint with_scores) except -1:
-    cdef Layout layout = layout_for(c, with_scores)
-    write_header(c, len(result), layout)
-    for score, member in in_order(c, result):
-        c.workspace.spend(2)
+cdef int write_result(Context c, Query query) except -1:
+    cdef Layout layout = layout_for(c, query.with_scores)
+    cdef Py_ssize_t i
+    query.result.sort()
+    write_header(c, query.count, layout)
+    for i in range(query.count):
+        c.workspace.spend(1)
         if layout == PAIRS:
             c.reply.array(2)
-        c.reply.bulk(member)
+        c.reply.string(skip(query.result.text(i), SCORE_BYTES))
         if layout != MEMBERS:
-            c.reply.number(score)
+            c.reply.number(query.result.row(i).number)
     return 0
 
 
-cdef int store_result(Context c, dict result, Key key, int event) except -1:
+cdef int store_result(Context c, Query query, Key key, int event) except -1:
     cdef Collection zset = create_collection(c, key, KeyType.TYPE_SORTED_SET)
-    for score, member in in_order(c, result):
-        append_entry(zset, encode_score(score) + member)
+    cdef Py_ssize_t i
+    query.result.sort()
+    for i in range(query.count):
+        append_entry(zset, query.result.text(i))
     return save_result(c, zset, event)
 
 
 cdef int zunion(Context c, Arguments arguments) except -1:
-    cdef Query query = parse_query(c, arguments, 1, WEIGHTED | WITH_SCORES)
-    return write_result(c, union_of(c, query), query.with_scores)
+    return write_result(c, union_of(c, parse_query(c, arguments, 1, WEIGHTED | WITH_SCORES)))
 
 
 cdef int zinter(Context c, Arguments arguments) except -1:
-    cdef Query query = parse_query(c, arguments, 1, WEIGHTED | WITH_SCORES)
-    return write_result(c, intersection_of(c, query), query.with_scores)
+    return write_result(c, intersection_of(c, parse_query(c, arguments, 1, WEIGHTED | WITH_SCORES)))
 
 
 cdef int zdiff(Context c, Arguments arguments) except -1:
-    cdef Query query = parse_query(c, arguments, 1, WITH_SCORES)
-    return write_result(c, difference_of(c, query), query.with_scores)
+    return write_result(c, difference_of(c, parse_query(c, arguments, 1, WITH_SCORES)))
 
 
 cdef int zintercard(Context c, Arguments arguments) except -1:
-    return c.reply.integer(len(intersection_of(c, parse_query(c, arguments, 1, LIMITED))))
+    return c.reply.integer(intersection_of(c, parse_query(c, arguments, 1, LIMITED)).count)
 
 
 cdef int zunionstore(Context c, Arguments arguments) except -1:
@@ -269,8 +254,8 @@ cdef int zunionstore(Context c, Arguments arguments) except -1:
 
 
 cdef int zinterstore(Context c, Arguments arguments) except -1:
-    members = intersection_of(c, parse_query(c, arguments, 2, WEIGHTED))
-    return store_result(c, members, arguments.at(1), EVENT_ZINTERSTORE)
+    cdef Query query = intersection_of(c, parse_query(c, arguments, 2, WEIGHTED))
+    return store_result(c, query, arguments.at(1), EVENT_ZINTERSTORE)
 
 
 cdef int zdiffstore(Context c, Arguments arguments) except -1:

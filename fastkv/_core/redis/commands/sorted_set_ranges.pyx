@@ -6,14 +6,15 @@ from libc.stdint cimport int64_t
 from libc.stdlib cimport strtod
 
 from fastkv._core.codes cimport KeyType
+from fastkv._core.internal_key cimport key_bytes
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
     Collection, SCORE_BYTES, create_collection, encode_score, open_collection,
 )
-from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_range
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
-    BATCH_ENTRIES, FLAT, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
+    FLAT, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
 )
 from fastkv._core.redis.context cimport Context, REMOVES_MEMBERS, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport clamp_range, to_integer
@@ -210,10 +211,13 @@ cdef int zlexcount(Context c, Arguments arguments) except -1:
 # -- writing -----------------------------------------------------------------------------------------------------------
 
 cdef int copy_range(Collection source, Py_ssize_t start, Py_ssize_t stop, Collection target) except -1:
-    while start < stop:
-        for entry in source.items.keys(start, min(start + BATCH_ENTRIES, stop)):
-            append_entry(target, entry)
-        start += BATCH_ENTRIES
+    if start >= stop:
+        return 0
+    cdef TreeCursor entries = visit_range(source.items, start, stop)
+    cdef bytes entry
+    while entries.advance():
+        entry = key_bytes(entries.key())
+        append_entry(target, borrow(entry))
     return 0
 
 

@@ -6,10 +6,6 @@ from fastkv._core.redis.collections.collection cimport Collection
 from fastkv._core.redis.context cimport Context
 
 
-cdef enum:
-    BATCH_ENTRIES = 32              # read at a time from a long range, because members may be large
-
-
 # The form of each member in an array reply.
 cdef enum Layout:
     MEMBERS                         # without its score
@@ -27,8 +23,8 @@ cdef int write_range(
 
 # The handler of ZADD.
 cdef int zadd(Context c, Arguments arguments) except -1
-# Add a new member. Entries that are added in order fill their pages.
-cdef int append_entry(Collection zset, bytes entry) except -1
+# Add a new member. Entries that are added in order fill their pages. `entry` must not be borrowed from the workspace.
+cdef int append_entry(Collection zset, Key entry) except -1
 cdef int remove_range(Collection zset, Py_ssize_t start, Py_ssize_t stop) except -1
 # Save the new collection of a STORE command, and reply with its size.
 cdef int save_result(Context c, Collection result, int event) except -1

@@ -13,6 +13,7 @@ from fastkv._core.redis.collections.collection cimport (
 from fastkv._core.redis.collections.member_index cimport (
     add_member, has_index, put_member, read_index, read_score, remove_member, seek_member, unindex,
 )
+from fastkv._core.redis.collections.tree cimport TreeCursor, visit_range
 from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, POPS_MEMBERS, REMOVES_MEMBERS, WRITES, WRITE_ONLY
@@ -20,7 +21,7 @@ from fastkv._core.redis.helpers.arguments cimport timeout_of, to_count, to_curso
 from fastkv._core.redis.helpers.pops cimport Keys, UNDO_ZADD, block_pop, copy_popped, open_first, to_positive
 from fastkv._core.redis.helpers.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.encoding.reply cimport format_double
-from fastkv._core.redis.encoding.slices cimport borrow, is_option, skip
+from fastkv._core.redis.encoding.slices cimport is_option, skip
 from fastkv._core.state.changes.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 
 from fastkv._core.redis.declarations.command_spec import Spec
@@ -60,7 +61,7 @@ cdef int write_header(Context c, Py_ssize_t count, Layout layout) except -1:
 
 
 cdef int write_entry(Context c, Key entry, Layout layout) except -1:
-    c.workspace.work += 2           # a pause would invalidate the entry
+    c.workspace.work += layout != MEMBERS       # a pause would invalidate the entry
     if layout == PAIRS:
         c.reply.array(2)
     c.reply.string(skip(entry, SCORE_BYTES))
@@ -70,31 +71,22 @@ cdef int write_entry(Context c, Key entry, Layout layout) except -1:
 cdef int write_range(
     Context c, Collection zset, Py_ssize_t start, Py_ssize_t stop, bint reverse, Layout layout,
 ) except -1:
-    cdef list entries
-    while start < stop:
-        if reverse:
-            entries = zset.items.keys(max(start, stop - BATCH_ENTRIES), stop)
-            entries.reverse()
-            stop -= len(entries)
-        else:
-            entries = zset.items.keys(start, min(start + BATCH_ENTRIES, stop))
-            start += len(entries)
-        for entry in entries:
-            write_entry(c, borrow(entry), layout)
+    if start >= stop:
+        return 0
+    cdef TreeCursor entries = visit_range(zset.items, start, stop, reverse)
+    while entries.advance():
+        write_entry(c, entries.key(), layout)
     return 0
 
 
-cdef int append_entry(Collection zset, bytes entry) except -1:
-    return add_member(zset, skip(borrow(entry), SCORE_BYTES), decode_score(entry))
+cdef int append_entry(Collection zset, Key entry) except -1:
+    return add_member(zset, skip(entry, SCORE_BYTES), decode_score(entry.at))
 
 
 cdef int remove_range(Collection zset, Py_ssize_t start, Py_ssize_t stop) except -1:
-    cdef Py_ssize_t position = start
-    cdef bytes entry
-    while position < stop and has_index(zset):
-        for entry in zset.items.keys(position, min(position + BATCH_ENTRIES, stop)):
-            unindex(zset, skip(borrow(entry), SCORE_BYTES))
-        position += BATCH_ENTRIES
+    cdef TreeCursor entries = visit_range(zset.items, start, stop)
+    while has_index(zset) and entries.advance():
+        unindex(zset, skip(entries.key(), SCORE_BYTES))
     return zset.items.delete_range(start, stop)
 
 
@@ -281,14 +273,15 @@ cdef int zrandmember(Context c, Arguments arguments) except -1:
     cdef int64_t count = to_sample_size(arguments) if has_count else 1
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     cdef Layout layout = layout_for(c, arguments.count == 4)
+    cdef Node path
     if zset is None:
         return c.reply.array(0) if has_count else c.reply.null()
     positions = random_positions(c, zset.items.count, count)
     if has_count:
         write_header(c, len(positions), layout)
     for position in positions:
-        entry = zset.items.key_at(position)
-        write_entry(c, borrow(entry), layout)
+        path = zset.items.seek_at(position)
+        write_entry(c, zset.items.key(path), layout)
     return 0
 
 

@@ -174,5 +174,5 @@ cdef Pending new_pending(bytes entry_id)
 cdef Stream as_stream(Context c, Collection collection)
 # Add a consumer without an event. Return None if the group already has one of that name.
 cdef Consumer add_consumer(Group group, bytes name, int64_t seen_ms, int64_t active_ms)
-# Return the flat fields and values of a stored entry.
-cdef list unpack_fields(bytes packed)
+# Set `fields` to the flat fields and values of a stored entry.
+cdef int borrow_fields(Key packed, Arguments fields) except -1

@@ -26,7 +26,7 @@ from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u8
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, open_collection, open_or_create
-from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_range
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.encoding.reply cimport Reply
 from fastkv._core.redis.encoding.slices cimport borrow
@@ -40,7 +40,6 @@ cdef enum:
     META_BYTES = 48
     MAX_ID_TEXT_BYTES = 127
     PRINTED_ID_BYTES = 48
-    ENTRIES_PER_READ = 32
     SEEN_RESOLUTION_MS = 100        # so that a consumer that polls in a loop does not commit each time
 
 MIN_ID = bytes(ID_BYTES)
@@ -56,14 +55,14 @@ cdef inline bytes pack_number(uint64_t number):
     return (<const char*>packed)[:NUMBER_BYTES]
 
 
-cdef inline int require_length(bytes data, Py_ssize_t nbytes) except -1:
-    if len(data) < nbytes:
+cdef inline int require_length(Key data, Py_ssize_t nbytes) except -1:
+    if data.nbytes < nbytes:
         raise ValueError("an item of a stream is corrupt")
     return 0
 
 
 cdef inline uint64_t number_at(bytes data, Py_ssize_t offset) except? 0:
-    require_length(data, offset + NUMBER_BYTES)
+    require_length(borrow(data), offset + NUMBER_BYTES)
     return load_big_endian(<const uint8_t*>data + offset)
 
 
@@ -82,9 +81,13 @@ cdef bytes encode_id(Id entry_id):
     return key_bytes(store_id(packed, entry_id))
 
 
-cdef Id decode_id(bytes key) except *:
+cdef inline Id id_at_end(Key key) except *:
     require_length(key, ID_BYTES)
-    return load_id(<const uint8_t*>key + len(key) - ID_BYTES)
+    return load_id(key.at + key.nbytes - ID_BYTES)
+
+
+cdef Id decode_id(bytes key) except *:
+    return id_at_end(borrow(key))
 
 
 cdef bytes after(bytes entry_id):
@@ -210,27 +213,29 @@ cdef Key pack_fields(Context c, Arguments arguments, Py_ssize_t first) except *:
     return Key(c.scratch.data, c.scratch.length)
 
 
-cdef list unpack_fields(bytes packed):
-    cdef const uint8_t* field = NULL
-    cdef Py_ssize_t _, nbytes
-    cdef list fields = []
+cdef int borrow_fields(Key packed, Arguments fields) except -1:
+    cdef Py_ssize_t _
+    cdef Key field
     cdef Cursor cursor
-    cursor_init(&cursor, packed, len(packed))
+    cursor_init(&cursor, packed.at, packed.nbytes)
+    fields.clear()
     for _ in range(read_varint(&cursor)):
-        nbytes = read_field(&cursor, &field)
-        fields.append((<const char*>field)[:nbytes])
-    return fields
+        field.nbytes = read_field(&cursor, &field.at)
+        fields.add(field)
+    return 0
 
 
 cdef int write_entry(Reply reply, bytes entry_id, bytes fields) except -1:
+    reply.array(2)
+    write_id(reply, entry_id)
+    return reply.null_array() if fields is None else write_fields(reply, borrow(fields))
+
+
+cdef int write_fields(Reply reply, Key fields) except -1:
     cdef const uint8_t* field = NULL
     cdef Py_ssize_t _, count, nbytes
     cdef Cursor cursor
-    reply.array(2)
-    write_id(reply, entry_id)
-    if fields is None:
-        return reply.null_array()
-    cursor_init(&cursor, fields, len(fields))
+    cursor_init(&cursor, fields.at, fields.nbytes)
     count = read_varint(&cursor)
     reply.array(count)
     for _ in range(count):
@@ -308,22 +313,16 @@ cdef class Stream:
             Span(self.entries.lower_bound(after(entry_id)) if entry_id < self.last_id() else stop, stop), count)
 
     cdef int write_entries(self, Span span, bint reverse=False) except -1:
-        cdef Py_ssize_t i, at, count, before = 0
+        cdef TreeCursor entries = visit_range(self.entries, span.start, span.stop, reverse)
         cdef Reply reply = self.c.reply
-        cdef list items
+        cdef Key fields
         reply.array(span.stop - span.start)
-        while span.start < span.stop:
-            count, before = min(span.stop - span.start, ENTRIES_PER_READ), reply.length
-            if reverse:
-                items = self.entries.items(span.stop - count, span.stop)
-                span.stop -= count
-            else:
-                items = self.entries.items(span.start, span.start + count)
-                span.start += count
-            for i in range(count):
-                at = 2 * (count - 1 - i if reverse else i)
-                write_entry(reply, items[at], items[at + 1])
-            self.c.workspace.spend(count + (reply.length - before) // 128)
+        while entries.advance():
+            reply.array(2)
+            write_numbers(reply, id_at_end(entries.key()))
+            fields = entries.value()
+            write_fields(reply, fields)
+            self.c.workspace.spend(1 + fields.nbytes // 128)
         return 0
 
     cdef bint delete_entry(self, bytes entry_id) except -1:
@@ -429,7 +428,7 @@ cdef Pending new_pending(bytes entry_id):
 
 
 cdef Pending decode_pending(bytes entry_id, bytes value):
-    require_length(entry_id, ID_BYTES)
+    require_length(borrow(entry_id), ID_BYTES)
     cdef Pending pending = new_pending(entry_id)
     pending.delivered_ms, pending.deliveries = <int64_t>number_at(value, 0), <int64_t>number_at(value, 8)
     pending.consumer_name = value[24:]

@@ -22,8 +22,6 @@ cdef Py_ssize_t open_string(Context c, Key key) except -2
 cdef Key read_part(Context c, Key key, Py_ssize_t offset, Py_ssize_t nbytes) except *
 # Overwrite a part, padding the string with zero bytes. It keeps its expiry, and is created if it is missing.
 cdef int write_part(Context c, Key key, Py_ssize_t offset, Key data) except -1
-# Return a copy of `data`, padded with zero bytes to at least `nbytes`. The caller may modify it until it is stored.
-cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes)
 # Store the successor of a string, which keeps its expiry. `old` may be None.
 cdef int update(Context c, Key key, Value old, Key data, int event) except -1
 # Like `clamp_range`, but as GETRANGE does it: an end before the string's start selects its first element.

@@ -54,16 +54,6 @@ cdef struct Options:
     Key operand                     # with COMPARES
 
 
-cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes):
-    nbytes = max(nbytes, len(data))
-    c.check_length(nbytes)
-    c.workspace.spend(nbytes >> 9)
-    cdef bytes copy = PyBytes_FromStringAndSize(NULL, nbytes)
-    memcpy(<char*>copy, <const char*>data, len(data))
-    memset(<char*>copy + len(data), 0, nbytes - len(data))
-    return copy
-
-
 cdef int update(Context c, Key key, Value old, Key data, int event) except -1:
     c.update(key, KeyType.TYPE_STRING, data, 0 if old is None else old.lease)
     return c.notify(key, event)

@@ -30,6 +30,7 @@ cdef class ClientState:
     cdef public bint stale              # reads may be served from this node's local state
     cdef public bint used_db            # it has selected a database or accessed a key
     cdef public bint db_unknown         # it may assume that another database is selected, so commands on keys fail
+    cdef public bint is_for_one_shard   # it finds the other shards itself, so it gets MOVED
     cdef public bint replies_off, skip_next_reply
     cdef public frozenset checked       # the names of further commands that only the session may admit, or None
     cdef public bytes last_command      # for CLIENT LIST

@@ -20,6 +20,7 @@ class ClientState:
     stale: bool
     used_db: bool
     db_unknown: bool
+    is_for_one_shard: bool
     replies_off: bool
     skip_next_reply: bool
     checked: frozenset[bytes] | None

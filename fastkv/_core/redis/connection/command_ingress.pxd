@@ -1,6 +1,7 @@
 # A node's entry point for the requests of the Redis engine. See command_ingress.pyx.
 
 cimport cython
+from libc.stdint cimport uint8_t
 
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.write_queue cimport WriteQueue
@@ -8,6 +9,7 @@ from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.connection.pop_tickets cimport PopTickets, Releaser
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.encoding.requests cimport CommandBatch
+from fastkv._core.redis.read_ahead cimport ReadAhead
 
 
 # What an iteration has to do besides Raft's work.
@@ -23,6 +25,7 @@ cdef class CommandIngress:
     cdef readonly Ingress ingress
     cdef readonly Engine engine         # for the leader, whose requests may pause
     cdef readonly Engine reader         # for requests that run on the event loop's own stack
+    cdef ReadAhead read_ahead           # of `reader`
     cdef CommandBatch writes            # the open batch for the leader
     cdef readonly WriteQueue queue      # the full batches before it
     cdef CommandBatch reads             # the open batch of `read_round`
@@ -36,6 +39,7 @@ cdef class CommandIngress:
     cdef Arguments arguments            # for the connection that is dispatching
     cdef Arguments replies              # for the one that is writing the replies of a transaction
     cdef public bint wakes              # whether a request for the leader wakes the node
+    cdef int key_checks_left            # how many more writes `find_cold_key` examines, unless it finds one
     cdef readonly PopTickets tickets
     cdef public Releaser releaser       # is set before the first ticket is issued
 
@@ -48,8 +52,10 @@ cdef class CommandIngress:
     cpdef int refusal(self, bint writes) noexcept
     # Return whether a batch is still open.
     cdef bint is_open(self, CommandBatch batch) noexcept
-    # Return whether a connection that has requests in a batch may add one of this size.
+    # Return whether a connection that has requests in an open batch may add one of this size.
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept
+    # Return the internal key of a command that writes one key, if that is only on disk; otherwise None.
+    cdef bytes find_cold_key(self, uint8_t db, Arguments arguments)
     cpdef bint has_tickets(self) noexcept
     # Serve a batch from this node's local state: now, or once its records are in memory.
     cpdef object serve_stale(self, CommandBatch batch)

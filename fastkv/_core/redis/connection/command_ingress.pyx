@@ -5,33 +5,40 @@ Read-only requests join the next read round, and this node then executes them on
 """
 
 cimport cython
-from libc.stdint cimport uint16_t, uint64_t
+from libc.stdint cimport uint16_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport Status
+from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiter
 from fastkv._core.frontend.write_queue cimport WriteQueue
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.context cimport Command, WRITES
+from fastkv._core.redis.declarations.command_table cimport find_command
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.connection.pop_tickets cimport PopTickets
 from fastkv._core.redis.engine cimport (
     Engine, MAX_FETCHES, Position, SLICE_BYTES, continues_client, skip_position, start_position,
 )
 from fastkv._core.redis.encoding.requests cimport CommandBatch, TICKETS_MIN_VERSION, deliver_reply
+from fastkv._core.redis.read_ahead cimport ReadAhead
 from fastkv._core.redis.staging.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 
 from collections import deque
+from functools import partial
 
 from fastkv._core.marks import mark
+from fastkv._core.redis.declarations.key_specs import ONE_KEY
 from fastkv._core.redis.errors import KeyExpired
 from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 cdef enum:
     MAX_EXPIRY_WAIT_MS = 5000
+    WARM_WRITES = 1024              # in a row, after which keys are no longer checked
     READ_SHARE = 3                  # reads get this fraction of a slice, whatever other work has used
 
 
@@ -57,7 +64,7 @@ cdef class CommandIngress:
     def __init__(self, Ingress ingress not None, Engine engine not None, read_time, has_lease):
         self.ingress, self.engine, self.read_time, self.has_lease = ingress, engine, read_time, has_lease
         self.reader, self.read_limit = engine.copy_for(ingress.table), ingress.table.slice_work // READ_SHARE
-        self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
+        self.writes, self.wakes, self.paused, self.read_ahead = CommandBatch(), True, deque(), ReadAhead(self.reader)
         self.arguments, self.replies = Arguments(), Arguments()
         self.queue, self.tickets = WriteQueue(ingress.queue.limit_bytes), PopTickets()
 
@@ -80,7 +87,31 @@ cdef class CommandIngress:
 
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept:
         """Long pipelines leave half of a batch to other connections, so that one of them cannot fill the queue."""
-        return self.is_open(batch) and 2 * (size_of(batch) + nbytes) <= self.ingress.open_limit_bytes
+        return 2 * (size_of(batch) + nbytes) <= self.ingress.open_limit_bytes
+
+    def expect_cold_writes(self, bint expects):
+        """Start or stop checking the keys of writes. That costs a lookup, and helps only on the leader."""
+        self.key_checks_left = WARM_WRITES if expects else 0
+
+    cdef bytes find_cold_key(self, uint8_t db, Arguments arguments):
+        cdef Command command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
+        cdef Keyspace table = self.ingress.table
+        cdef bint blocking = table.blocking
+        cdef Key key, record
+        if command is None or command.keys is not ONE_KEY or not command.traits & WRITES or table.is_applying:
+            return None
+        if arguments.count < 2 or not 0 < arguments.at(1).nbytes <= MAX_KEY_BYTES:
+            return None
+        key, table.blocking = table.internal(db, arguments.at(1).at, arguments.at(1).nbytes), False
+        try:
+            table.locate_record(key.at, key.nbytes, &record.at, &record.nbytes)
+        except WouldBlock as cold:
+            self.key_checks_left = WARM_WRITES
+            return cold.args[0]
+        finally:
+            table.blocking = blocking
+        self.key_checks_left -= 1
+        return None
 
     cpdef bint has_tickets(self) noexcept:
         """Return whether the leader can read a RECORD_TICKET."""
@@ -205,6 +236,16 @@ cdef CommandBatch join_round(CommandIngress owner, ReadBatch reads):
     return job.batch
 
 
+def _serve_jobs(list jobs):
+    for job in jobs:
+        job.serve()
+
+
+def _fail_jobs(list jobs, uint16_t status):
+    for job in jobs:
+        job.fail(status)
+
+
 @cython.final
 cdef class ReadJob:
     """A closed batch of reads, or the rest of one client's pipeline in it, which has to wait.
@@ -230,6 +271,7 @@ cdef class ReadJob:
         cdef Keyspace table = engine.workspace.table
         cdef Py_ssize_t nbytes = 0
         cdef ReadJob later
+        cdef list cold_jobs = None
         if self.position.cursor.at == NULL:
             self.batch.close()
             start_position(&self.position, self.batch.requests.data, self.batch.requests.length)
@@ -246,12 +288,18 @@ cdef class ReadJob:
                     self.owner.paused.append(self)
                     return self.owner.ingress.request_wake()
                 if not self.position.index % PREFETCH_BATCH:
-                    engine.read_ahead(self.position, PREFETCH_BATCH, False)
+                    engine.prefetch(self.position)
                 engine.reply.length, table.may_restart = 0, True
                 try:
                     engine.execute(&self.position)
                 except KeyExpired:
                     self.split_off().wait_for_expiry(now_ms)
+                    continue
+                except WouldBlock as cold:
+                    later, cold_jobs = self.split_off(), cold_jobs or []
+                    cold_jobs.append(later)
+                    table.fetch_queue.append(cold.args[0])
+                    self.owner.read_ahead.queue_reads(&later.position, 1)
                     continue
                 except TooLong:
                     later = self.split_off()
@@ -265,10 +313,10 @@ cdef class ReadJob:
                 if engine.workspace.timed_from_s or not cursor_left(&self.position.cursor):
                     self.batch.waiters.update_clock()       # so that the latency includes the execution
                 deliver_reply(self.batch.waiters, self.position.index - 1, engine.reply.data)
-        except WouldBlock as cold:
-            table.defer(cold.args[0], self.serve, self.fail)
         finally:
             engine.reply.clear()
+            if cold_jobs is not None:       # only now, so that they share a fetch
+                table.defer(None, partial(_serve_jobs, cold_jobs), partial(_fail_jobs, cold_jobs))
 
     cdef OnExpired on_expired(self, bint can_expire) noexcept:
         return HIDE_EXPIRED if self.stale else WAIT_FOR_EXPIRY if can_expire else SHOW_EXPIRED

@@ -30,11 +30,15 @@ cdef class Dispatcher(BaseConnection):
     cdef list semaphores            # the patterns of server.redis_semaphore_keys
     cdef Deliveries deliveries      # None until the client pops
     cdef uint64_t owner_ticket      # of the request that the owner is executing, or 0
+    cdef int slot                   # of the request that is being dispatched or executed by the owner
+    cdef public object route        # and its way to another shard, or None
     cdef Pipeline pipeline
     cdef readonly MultiQueue queue
     cdef uint32_t withheld          # how many of the last queued commands have no reply yet
     cdef bint finds_elements        # its last blocking command did not have to wait
     cdef readonly object blocked    # the `BlockedCommand` of the oldest request, or None
+    cdef object interrupted         # the same, after its slot has moved; or None
+    cdef double blocked_at_s        # when the oldest request has begun to wait, on the monotonic clock
     cdef bint is_muted              # CLIENT REPLY suppresses the reply to the only request
 
     # `is_last` means that no further input has arrived.
@@ -51,7 +55,7 @@ cdef class Dispatcher(BaseConnection):
     # Write the replies of a transaction: to `withheld` commands, and then to its EXEC.
     cdef int reply_to_exec(self, uint32_t withheld, bytes reply) except -1
     # Follow the delivery of the reply that has just been written.
-    cdef int follow_pop(self, uint64_t ticket) except -1
+    cdef int follow_pop(self, uint64_t ticket, route) except -1
 
     # The subclass implements these.
     # Return the form of an error reply that is safe to send now. It may be empty, to be sent later.

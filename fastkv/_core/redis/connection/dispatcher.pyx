@@ -3,13 +3,15 @@
 | Command | What happens |
 |---|---|
 | on keys | it joins the connection's pipeline. A read after a write goes to the leader with it |
-| on the keys of another shard | this node replies MOVED |
+| on the keys of another shard | the same, but on that shard's *route*. A cluster client gets MOVED |
 | SELECT, PING, ECHO | this node executes it, and the reply waits for its turn |
 | MULTI … EXEC | the commands are queued, and join the pipeline as one request; see `multi_queue.pyx` |
 | one that may block | it is tried in the pipeline, and sent again alone if it has to wait |
 | PUBLISH | this node sends the message when its turn comes. After a script, it joins that in the log |
 
 Everything else, including most errors, is left to the owner (`api/redis/server.py`), one command at a time.
+
+A pipeline goes to one shard at a time, so that its commands take effect in order (docs/adr/0187).
 
 A shard checks the slot of a command when it is queued, and again at EXEC. Clients expect both checks to agree if they
 send the whole transaction at once. So QUEUED is *withheld* until the result of that EXEC is known (docs/adr/0113).
@@ -45,11 +47,13 @@ from fastkv._core.redis.declarations.declared_slot cimport declared_slot
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.helpers.arguments cimport to_timeout_ms
 from fastkv._core.redis.encoding.requests cimport (
-    CANCELLED, CommandBatch, ENCODED_REPLY, KEPT_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, SKIPPED, TRACKED,
-    WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed, write_ticket,
+    ASSUMES_ONE_CLUSTER, CANCELLED, CommandBatch, ENCODED_REPLY, KEPT_REPLY, RECORD_COMMAND, RECORD_TRANSACTION,
+    SKIPPED, SPANS_SHARDS, TRACKED, WOULD_BLOCK, borrow_arguments, write_arguments, write_borrowed, write_ticket,
 )
 from fastkv._core.redis.encoding.slices cimport are_equal, borrow, is_option
 from fastkv._core.state.shards.slots cimport MANY_SLOTS, NO_SLOT, Slots
+
+from time import monotonic
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.marks import mark
@@ -63,6 +67,10 @@ cdef enum:
     MAX_TRAILER_BYTES = 1 << 18
     BLOCKED_COPIES = 5              # of a blocked command, on its node and on the leader
     AWAITED_KEY_BYTES = 300         # in the leader's index
+
+MAX_PAUSES = 150
+"""How often a request waits for its slot to have an owner, before it fails."""
+NO_OWNER = b"no shard has accepted slot %d in time; nothing was done, see `fastkv shard status`"
 
 load()
 cdef Command PUBLISH = find_command(b"publish", 7), SELECT = find_command(b"select", 6), PING = find_command(b"ping", 4)
@@ -79,6 +87,7 @@ cdef class Dispatcher(BaseConnection):
     def resubmit(self, list arguments not None, bint is_muted):
         """Accept a command for the leader that the owner has admitted. It starts at `finish_command`."""
         note_write(self, command_of(arguments), Arguments(arguments))
+        aim_at(self, declared_slot(command_of(arguments).keys, Arguments(arguments)) if spans_shards(self) else NO_SLOT)
         add_stopped(self, command_of(arguments), Arguments(arguments))
         self.is_muted = is_muted
 
@@ -100,8 +109,10 @@ cdef class Dispatcher(BaseConnection):
     cdef Verdict dispatch(self, Arguments arguments, Py_ssize_t nbytes, bint is_last) except *:
         cdef Key name = arguments.at(0)
         cdef Command command = find_command(name.at, name.nbytes)
+        cdef int slot
         if self.pipeline.trailers.length > MAX_TRAILER_BYTES:
             return NOT_YET
+        self.slot, self.route = NO_SLOT, None
         if command is None and arguments.count == 1 and is_option(name, "multi"):
             self.state.last_command = b"multi"
             return open_queue(self)
@@ -120,20 +131,33 @@ cdef class Dispatcher(BaseConnection):
         if self.state.fast_path == QUEUEING:
             return FOR_OWNER
         if command is PUBLISH:
+            self.route = None if self.pipeline.stage == EMPTY else self.pipeline.route
             return send_message(self, arguments, nbytes)
         if command.traits & LOCAL:
             return run_locally(self, command, arguments)
-        if current_slots(self) is not None and redirect(self, command, arguments):
-            return DISPATCHED
+        if spans_shards(self):
+            slot = declared_slot(command.keys, arguments)
+            if slot == MANY_SLOTS:
+                return FOR_OWNER
+            aim_at(self, slot)
+        elif current_slots(self) is not None:
+            slot = declared_slot(command.keys, arguments)
+            if current_slots(self).status_of(slot) == Status.MOVED:
+                return redirect(self, command, slot)
         if command.timeout_at and command.find_timeout(arguments):
             return try_blocking(self, command, arguments, nbytes, is_last)
         return send_command(self, command, arguments, nbytes, ORDINARY, is_last)
 
     cdef int resume(self) except -1:
-        if self.pipeline.request(self.pipeline.head).kind == MIGHT_BLOCK and not self.finds_elements:
-            return start_blocking(self)
         cdef bint writes = self.pipeline.writes
-        cdef CommandBatch batch = self.commands.open_for_client(writes)
+        cdef bint may_leave = self.pipeline.has_moved or self.pipeline.client.flags & SPANS_SHARDS
+        if (may_leave or self.pipeline.route is not None) and not route_again(self):
+            return 0
+        route = self.pipeline.route
+        if self.pipeline.request(self.pipeline.head).kind == MIGHT_BLOCK and not self.finds_elements and (
+                route is None or route.bitmap is not None):
+            return start_blocking(self)
+        cdef CommandBatch batch = self.commands.open_for_client(writes) if route is None else route.open(writes)
         if batch is not None:
             return self.pipeline.join(batch, self, self.state.client, writes)
         while self.pipeline.stage != EMPTY:
@@ -152,6 +176,8 @@ cdef class Dispatcher(BaseConnection):
             return finish_blocking(self, status, flags, Key(body, body_bytes))
         if not flags & ENCODED_REPLY and stops_pipeline(self, request_id, status):
             return pipeline.skipped(request_id)
+        if status == Status.MOVED and pipeline.client.flags & SPANS_SHARDS:
+            return stop_at_move(self, request_id, Key(body, body_bytes))
         while pipeline.head < request_id:   # a stopped pipeline cannot resume if a later request may have run
             invariant(pipeline.stage == STOPPING, "a reply has overtaken that of an earlier request")
             self.fail_oldest(Status.OVERLOADED, b"")
@@ -167,7 +193,7 @@ cdef class Dispatcher(BaseConnection):
             status, text = Status.TIMEOUT, b""
         self.pipeline.messages.pop(self.pipeline.head, None)
         if request.ticket and status == Status.OUTCOME_UNKNOWN:
-            self.owner.pops.cancel(request.ticket)
+            self.owner.pops.cancel(request.ticket, self.pipeline.route)
         if status == Status.PERMISSION_DENIED:
             self.owner.denied(self.session, text, request.metric)
         cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION or self.is_muted)
@@ -208,12 +234,12 @@ cdef class Dispatcher(BaseConnection):
         self.activity.output_bytes += self.out.length + reply.nbytes
         return self.send_with(reply.at, reply.nbytes)
 
-    cdef int follow_pop(self, uint64_t ticket) except -1:
+    cdef int follow_pop(self, uint64_t ticket, route) except -1:
         cdef Deliveries deliveries = deliveries_of(self)
         if self.transport is None or deliveries.is_lingering:
-            self.owner.pops.give_back(ticket)
+            self.owner.pops.give_back(ticket, route)
             return 0
-        deliveries.add(ticket)
+        deliveries.add(self.commands.tickets if route is None else route.tickets, ticket)
         if not deliveries.is_polled:
             deliveries.is_polled = True
             self.owner.pops.follow(self)
@@ -242,18 +268,15 @@ cdef inline Slots current_slots(Dispatcher self):
     return self.commands.engine.workspace.table.slots
 
 
-cdef bint redirect(Dispatcher self, Command command, Arguments arguments) except -1:
-    """Reply MOVED if a command is for another shard, and return whether it is. That needs no leader."""
-    cdef int slot = declared_slot(command.keys, arguments)
-    if current_slots(self).status_of(slot) != Status.MOVED:
-        return False
+cdef Verdict redirect(Dispatcher self, Command command, int slot) except *:
+    """Reply MOVED to a command for another shard. That needs no leader."""
     cdef bytes error = b"-%b\r\n" % self.commands.engine.context.shared.redirect(slot)
     if is_within_rate(self):
         count_reply(self, command.metric, Status.MOVED, self.stats.counts.now_us)
         self.reply_last(borrow(error))
     else:
         refuse(self, command.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
-    return True
+    return DISPATCHED
 
 
 cdef inline bint may_publish(int traits) noexcept:
@@ -267,7 +290,10 @@ cdef inline bint has_room(Dispatcher self, bint writes, Py_ssize_t nbytes) noexc
         return pipeline.stage == EMPTY
     if writes and not pipeline.writes or pipeline.end - pipeline.first >= MAX_REQUESTS:
         return False
-    return self.commands.can_extend(pipeline.batch, nbytes)
+    if pipeline.route is not self.route or pipeline.client.flags != self.state.client.flags:
+        return False
+    return (self.route is not None or self.commands.is_open(pipeline.batch)) and (
+        self.commands.can_extend(pipeline.batch, nbytes))
 
 
 cdef Request* add_request(
@@ -280,15 +306,15 @@ cdef Request* add_request(
         return NULL
     if pipeline.stage == EMPTY:
         if batch is None:
-            batch = self.commands.open_for_client(writes)
+            batch = self.commands.open_for_client(writes) if self.route is None else self.route.open(writes)
         if batch is None:
             refuse(self, metric, self.commands.refusal(writes), b"")
             return NULL
         pipeline.join(batch, self, self.state.client, writes)
-        pipeline.label = self.state.label
+        pipeline.label, pipeline.route = self.state.label, self.route
     pipeline.batch.member_bytes += nbytes
     self.state.wrote |= writes
-    return pipeline.add(kind, metric, self.state.client.db, self.stats.counts.now_us)
+    return pipeline.add(kind, metric, self.state.client.db, self.slot, self.stats.counts.now_us)
 
 
 cdef Verdict send_command(
@@ -297,14 +323,14 @@ cdef Verdict send_command(
     cdef bint writes = command.traits & WRITES != 0 or kind == MIGHT_BLOCK
     cdef CommandBatch local = None
     if command is OBJECT and is_option(arguments.at(1), "idletime"):    # only the leader knows the reads of all nodes
-        writes = self.commands.engine.workspace.table.recency.is_tracked[self.state.client.db]
+        writes = self.commands.engine.workspace.table.recency.is_tracked[self.state.client.db] or self.route is not None
     if may_publish(command.traits) and self.state.route == BY_LINKS:
         return AFTER_MESSAGES
     if not has_room(self, writes, nbytes):
         return NOT_YET
     if command.traits & SCANS and self.pipeline.stage != EMPTY and self.pipeline.writes:
         return NOT_YET              # on the leader, it would delay all writes
-    if self.pipeline.stage == EMPTY and not writes and not command.traits & SCANS:
+    if self.pipeline.stage == EMPTY and not writes and not command.traits & SCANS and self.route is None:
         if not self.state.wrote if self.state.stale else is_last and may_use_lease(self):
             local = CommandBatch()
     self.state.used_db = True
@@ -343,7 +369,7 @@ cdef inline int write_request(Dispatcher self, Request* request, Command command
         return write_command(self.pipeline.records, arguments)
     if needs_ticket(self, command.traits):
         add_ticket(self, request)
-    elif self.keeps_pops and command.traits & POPS_ELEMENTS:
+    elif self.keeps_pops and command.traits & POPS_ELEMENTS and self.route is None:
         request.ticket, prefix = self.owner.pops.issue_old_ticket()
         arguments = Arguments(prefix + arguments[:])
     return write_command(self.pipeline.records, arguments)
@@ -360,6 +386,8 @@ cdef int note_script(Dispatcher self, Command command, arguments) except -1:
     if command.traits & NAMES_SCRIPT:
         self.pipeline.scripts = self.pipeline.scripts or set()
         self.pipeline.scripts.add(arguments[1].lower())
+    elif self.route is not None and command.name.startswith(b"eval"):      # EVALSHA may follow, for any shard
+        self.commands.engine.scripts.add(arguments[1])
     return 0
 
 
@@ -405,11 +433,64 @@ cdef Verdict send_message(Dispatcher self, Arguments arguments, Py_ssize_t nbyte
     return DISPATCHED
 
 
+# -- other shards ------------------------------------------------------------------------------------------------------
+
+cdef inline bint spans_shards(Dispatcher self) except -1:
+    """Return whether this node forwards the client's requests to other shards, and flag the next ones."""
+    cdef int flag = 0
+    if not self.state.is_for_one_shard:
+        flag = ASSUMES_ONE_CLUSTER if current_slots(self) is None else SPANS_SHARDS
+    self.state.client.flags = self.state.client.flags & ~<int>(ASSUMES_ONE_CLUSTER | SPANS_SHARDS) | flag
+    return flag == SPANS_SHARDS
+
+
+cdef inline int aim_at(Dispatcher self, int slot) except -1:
+    """Set the slot and the route of the request that is being dispatched."""
+    cdef bytes bitmap
+    self.slot, self.route = slot, None
+    if slot == NO_SLOT or current_slots(self).status_of(slot) != Status.MOVED:
+        return 0
+    if self.pipeline.route is not None:     # the previous request's
+        bitmap = self.pipeline.route.bitmap
+        if bitmap and (<const uint8_t*>bitmap)[slot >> 3] >> (slot & 7) & 1:
+            self.route = self.pipeline.route
+            return 0
+    self.route = self.owner.find_route(self.session, slot, None, False)
+    return 0
+
+
+cpdef int moved_slot(bytes reply, int default) except? -1:
+    """Return the slot that a reply with the status MOVED names. A script may not have declared it."""
+    return int(reply.split(b" ", 2)[1]) if reply.startswith(b"-MOVED ") else default
+
+
+cdef int stop_at_move(Dispatcher self, uint64_t number, Key reply) except -1:
+    cdef Request* request = self.pipeline.request(number)
+    request.slot = moved_slot(key_bytes(reply), request.slot)
+    self.pipeline.has_moved |= number == self.pipeline.head
+    return self.pipeline.skipped(number) if self.pipeline.stage != STOPPED else 0
+
+
+cdef bint route_again(Dispatcher self) except -1:
+    """Aim a stopped pipeline at the shard of its oldest request. Fail it, and return False, if none accepts that."""
+    cdef Pipeline pipeline = self.pipeline
+    cdef int slot = pipeline.request(pipeline.head).slot
+    pipeline.route = self.owner.find_route(self.session, slot, pipeline.route, pipeline.has_moved)
+    pipeline.has_moved = False
+    pipeline.pauses += pipeline.route is not None and pipeline.route.bitmap is None
+    if pipeline.pauses <= MAX_PAUSES:
+        return True
+    self.interrupted = None
+    while pipeline.stage != EMPTY:
+        self.fail_oldest(Status.NO_LEADER, NO_OWNER % slot)
+    return False
+
+
 # -- pop recovery ------------------------------------------------------------------------------------------------------
 
 cdef inline Deliveries deliveries_of(Dispatcher self):
     if self.deliveries is None:
-        self.deliveries = Deliveries(self.commands.tickets)
+        self.deliveries = Deliveries()
     return self.deliveries
 
 
@@ -451,9 +532,9 @@ cdef inline bint is_kept(Dispatcher self, uint64_t ticket, uint16_t status, uint
 cdef bint undo_pop(Dispatcher self, Request request, Key reply) except -1:
     """Put back what a blocking command has popped for a client that has gone. Return whether there is anything."""
     if request.ticket:
-        self.owner.pops.give_back(request.ticket)
+        self.owner.pops.give_back(request.ticket, self.pipeline.route)
         return True
-    return self.owner.pops.undo(request.db, self.pipeline.oldest_command()[:], key_bytes(reply))
+    return self.owner.pops.undo(request.db, self.pipeline.oldest_command()[:], key_bytes(reply), self.pipeline.route)
 
 
 # -- blocking commands -------------------------------------------------------------------------------------------------
@@ -469,7 +550,7 @@ cdef Verdict try_blocking(
         return NOT_YET
     if is_within_rate(self):
         add_stopped(self, command, arguments)
-        start_blocking(self)
+        self.resume()
     else:
         refuse(self, command.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
     return DISPATCHED
@@ -480,22 +561,31 @@ cdef int add_stopped(Dispatcher self, Command command, Arguments arguments) exce
     cdef Pipeline pipeline = self.pipeline
     pipeline.move(STOPPED)
     pipeline.client, pipeline.writes = self.state.client, True
-    pipeline.label = self.state.label
+    pipeline.label, pipeline.route = self.state.label, self.route
     self.state.wrote, self.state.used_db, self.finds_elements = True, True, False
     cdef RequestKind kind = MIGHT_BLOCK if command.find_timeout(arguments) else ORDINARY
-    cdef Request* request = pipeline.add(kind, command.metric, self.state.client.db, self.stats.counts.now_us)
+    cdef Request* request = pipeline.add(
+        kind, command.metric, self.state.client.db, self.slot, self.stats.counts.now_us)
     return write_request(self, request, command, arguments)
 
 
 cdef int start_blocking(Dispatcher self) except -1:
     """Send the oldest request alone, so that it can wait on the leader."""
+    interrupted, self.interrupted = self.interrupted, None
     if not self.may_wait:
         return finish_blocking(self, CANCELLED, 0, borrow(b""))
     cdef Pipeline pipeline = self.pipeline
     cdef uint64_t number = pipeline.head
     cdef Arguments arguments = pipeline.oldest_command()
     cdef Py_ssize_t nbytes = BLOCKED_COPIES * pipeline.record(number).nbytes + AWAITED_KEY_BYTES * arguments.count
-    blocked = self.owner.block(pipeline.blocking_batch(self), read_timeout_ms(self, arguments), nbytes)
+    cdef int64_t timeout_ms = read_timeout_ms(self, arguments)
+    if interrupted is None:
+        batch = pipeline.blocking_batch(self)
+        self.blocked_at_s = monotonic()
+    else:                           # the first leader may have rewritten it, as for the `$` of XREAD
+        batch = interrupted.batch.split(interrupted.data)[0]
+        timeout_ms = timeout_ms and max(1, timeout_ms - int(1000 * (monotonic() - self.blocked_at_s)))
+    blocked = (self.owner if pipeline.route is None else pipeline.route).block(batch, timeout_ms, nbytes)
     if pipeline.head == number:     # it was not refused
         self.blocked = blocked
     return self.send()
@@ -513,8 +603,12 @@ cdef int64_t read_timeout_ms(Dispatcher self, Arguments arguments) except -1:
 cdef int finish_blocking(Dispatcher self, uint16_t status, uint8_t flags, Key body) except -1:
     """Reply to the request that was sent alone. Cancelling races with a push, so even a closed connection gets here."""
     cdef uint64_t number
+    cdef bint has_moved = status == Status.MOVED and not self.state.is_for_one_shard
     blocked = self.blocked
-    if status == CANCELLED:
+    if has_moved and not blocked.is_cancelled:
+        self.blocked, self.interrupted, self.finds_elements = None, blocked, False
+        return stop_at_move(self, self.pipeline.head, body)
+    if status == CANCELLED or has_moved:
         reply_cancelled(self, b"" if blocked is None else blocked.error)
     elif flags & ENCODED_REPLY:
         answer_oldest(self, status, flags, body)
@@ -549,7 +643,8 @@ cdef Verdict open_queue(Dispatcher self) except *:
 cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes) except *:
     cdef Slots slots = current_slots(self)
     cdef int slot = NO_SLOT if slots is None else declared_slot(command.keys, arguments)
-    if command is SELECT or slot != NO_SLOT and slots.status_of(slot) != Status.OK:
+    cdef uint16_t status = Status.OK if slot == NO_SLOT else slots.status_of(slot)
+    if command is SELECT or status != Status.OK and not (status == Status.MOVED and spans_shards(self)):
         return FOR_OWNER
     if self.queue.length + nbytes > self.queue.short_bytes:
         self.queue.needs_session = True
@@ -588,6 +683,8 @@ cdef Verdict send_queue(Dispatcher self) except *:
         return FOR_OWNER            # it needs no leader
     if has_script and self.state.route == BY_LINKS:
         return AFTER_MESSAGES
+    if spans_shards(self):
+        aim_at(self, queue.slot)
     if not has_room(self, writes, queue.length):
         return NOT_YET
     cdef Request* request = add_request(self, TRANSACTION, EXEC_METRIC, writes, queue.length, None)
@@ -692,7 +789,7 @@ cdef inline int finish_oldest(Dispatcher self, uint16_t status) except -1:
 
 cdef int answer_oldest(Dispatcher self, uint16_t status, uint8_t flags, Key reply) except -1:
     cdef Request request = self.pipeline.request(self.pipeline.head)[0]
-    self.state.wrote &= self.pipeline.writes
+    self.state.wrote &= self.pipeline.writes or self.pipeline.route is not None
     if request.kind == MESSAGE:
         return publish_oldest(self)
     if request.ticket and not is_kept(self, request.ticket, status, flags, reply):
@@ -707,7 +804,7 @@ cdef int answer_oldest(Dispatcher self, uint16_t status, uint8_t flags, Key repl
     else:
         self.reply_first(reply)
     if request.ticket:
-        self.follow_pop(request.ticket)
+        self.follow_pop(request.ticket, self.pipeline.route)
     return finish_oldest(self, status)
 
 

@@ -36,6 +36,7 @@ cdef struct Request:
     uint64_t ticket                 # of a kept pop, or 0
     uint32_t withheld               # for a transaction; see `Dispatcher.withheld`
     uint32_t received_us
+    int slot                        # for a client that spans shards; otherwise NO_SLOT
     uint16_t metric
     uint8_t kind
     uint8_t db
@@ -49,6 +50,9 @@ cdef class Pipeline(Member):
     cdef Client client
     cdef bytes label                # see `CommandBatch.begin`
     cdef bint writes                # it is for the leader
+    cdef object route               # to the other shard that gets it (`cross_shard/command_routes.py`), or None
+    cdef bint has_moved             # that shard, or this one, has replied MOVED to the oldest request
+    cdef int pauses                 # for which the oldest request has waited for an owner of its slot
     cdef int ticks                  # since it has joined the batch
     cdef WriteBuffer requests       # an array, from number `first`
     cdef WriteBuffer records
@@ -62,7 +66,7 @@ cdef class Pipeline(Member):
     cdef int move(self, Stage stage) except -1
     cdef int join(self, CommandBatch batch, Sink sink, Client client, bint writes) except -1
     # Add a request, whose record the caller then appends to `records`.
-    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db, uint32_t received_us) except NULL
+    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db, int slot, uint32_t received_us) except NULL
     # Note that the engine has not executed a request.
     cdef int skipped(self, uint64_t number) except -1
     # Borrow the arguments of the oldest request, which must be a command that can block.

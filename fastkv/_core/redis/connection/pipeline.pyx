@@ -3,8 +3,9 @@
 Batches are not ordered among each other, but the requests in one are. So a pipeline is part of one batch at a time. It
 is copied there when the batch closes, which keeps it in one piece however its commands have arrived.
 
-The engine *stops* a pipeline at a command that would block, and once its replies are large. The rest then joins a later
-batch. A connection therefore need not predict either case. The pipeline stays stopped while that command waits.
+The engine *stops* a pipeline at a command that would block or whose slot has moved, and once its replies are large. The
+rest then joins a later batch. A connection therefore need not predict these cases. The pipeline stays stopped while a
+command blocks.
 """
 
 cimport cython
@@ -17,7 +18,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.invariant cimport invariant
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.encoding.requests cimport (
-    Client, CommandBatch, MAY_BLOCK, Member, RECORD_TICKET, TICKET_BYTES, borrow_arguments,
+    Client, CommandBatch, MAY_BLOCK, Member, RECORD_TICKET, SPANS_SHARDS, TICKET_BYTES, borrow_arguments,
 )
 from fastkv._core.redis.encoding.slices cimport skip
 
@@ -49,10 +50,10 @@ cdef class Pipeline(Member):
             batch.member_bytes += self.records.length - self.request(self.head).start
         return 0
 
-    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db, uint32_t received_us) except NULL:
+    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db, int slot, uint32_t received_us) except NULL:
         invariant(self.stage == JOINED or self.head == self.end, "a request was added to a pipeline in flight")
         cdef Request* request = <Request*>self.requests.extend(sizeof(Request))
-        request[0] = Request(self.records.length, self.trailers.length, 0, 0, received_us, metric, kind, db)
+        request[0] = Request(self.records.length, self.trailers.length, 0, 0, received_us, slot, metric, kind, db)
         self.end += 1
         return request
 
@@ -69,7 +70,8 @@ cdef class Pipeline(Member):
             batch.requests.put(record.at, record.nbytes)
         if self.scripts:
             batch.scripts |= self.scripts
-        if self.head + 1 == self.end and self.request(self.head).kind != MIGHT_BLOCK:
+        if self.head + 1 == self.end and self.request(self.head).kind != MIGHT_BLOCK and (
+                not self.client.flags & SPANS_SHARDS):
             self.records.clear()        # it cannot be stopped, and may be very large
         return self.move(SENT)
 
@@ -106,7 +108,7 @@ cdef class Pipeline(Member):
 
     cdef int finish_oldest(self, WriteBuffer out) except -1:
         cdef Py_ssize_t start = self.request(self.head).trailer_start
-        self.head += 1
+        self.head, self.pauses = self.head + 1, 0
         cdef Py_ssize_t end = self.trailers.length if self.head == self.end else self.request(self.head).trailer_start
         if end > start:
             out.put(self.trailers.data + start, end - start)

@@ -12,7 +12,7 @@ from fastkv._core.redis.encoding.requests cimport CommandBatch
 
 @cython.final
 cdef class TicketSets(WriteBuffer):
-    cdef int add_set(self, uint64_t group, uint64_t mask) except -1
+    cpdef int add_set(self, uint64_t group, uint64_t mask) except -1
     cpdef int add(self, uint64_t ticket) except -1
 
 
@@ -24,10 +24,11 @@ cdef class PopTickets:
     cdef readonly TicketSets released           # their clients have the elements
     cdef readonly TicketSets returned           # their replies cannot be delivered
     cdef readonly TicketSets cancelled          # their requests have no known outcome
+    cdef public bint is_held                    # a delivery has been pending since this was cleared
 
     cpdef uint64_t issue(self, bint is_old=*) noexcept
     # Start a group for the next batch, so that the leader writes each record once.
-    cdef void end_group(self) noexcept
+    cpdef void end_group(self) noexcept
     cdef bint is_old(self, uint64_t ticket) noexcept
 
 
@@ -51,8 +52,8 @@ cdef struct Delivery:
 
 @cython.final
 cdef class Deliveries:
-    cdef PopTickets tickets
     cdef WriteBuffer pending        # an array of Delivery, oldest first
+    cdef list homes                 # for each, the `PopTickets` of the shard that keeps the copies
     cdef Py_ssize_t count
     cdef Py_ssize_t written         # the first of them, whose replies the kernel has accepted
     cdef Py_ssize_t received        # the first of those, after which the client has begun another request
@@ -67,7 +68,7 @@ cdef class Deliveries:
     cdef bint is_semaphore          # whether that key is excluded from recovery
 
     # Follow the reply that has just been buffered.
-    cdef int add(self, uint64_t ticket) except -1
+    cdef int add(self, PopTickets home, uint64_t ticket) except -1
     cdef void note_written(self) noexcept
     # Release the first `count` deliveries.
     cdef int release(self, Py_ssize_t count) except -1

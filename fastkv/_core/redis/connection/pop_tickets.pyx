@@ -55,7 +55,8 @@ cdef inline uint64_t mask_of(uint64_t ticket) noexcept:
 cdef class TicketSets(WriteBuffer):
     """Tickets in the form in which `leader/pop_copies.pyx` takes them."""
 
-    cdef int add_set(self, uint64_t group, uint64_t mask) except -1:
+    cpdef int add_set(self, uint64_t group, uint64_t mask) except -1:
+        """Add some tickets of a group."""
         cdef Py_ssize_t at
         for at in range(max(0, self.length - MERGED_SETS * SET_BYTES), self.length, SET_BYTES):
             if load_u64(self.data + at) == group:
@@ -71,7 +72,7 @@ cdef class TicketSets(WriteBuffer):
 
 @cython.final
 cdef class PopTickets:
-    """Issues the tickets of one process, and collects those whose fate is known."""
+    """Issues the tickets of one process, and collects those whose fate is known. A route has one only to collect."""
 
     def __cinit__(self):
         self.released, self.returned, self.cancelled = TicketSets(), TicketSets(), TicketSets()
@@ -86,7 +87,8 @@ cdef class PopTickets:
         self.next_ticket += 1
         return self.next_ticket - 1
 
-    cdef void end_group(self) noexcept:
+    cpdef void end_group(self) noexcept:
+        """Start a new group."""
         self.next_ticket = (self.next_ticket + TICKETS_PER_GROUP - 1) // TICKETS_PER_GROUP * TICKETS_PER_GROUP
 
     cdef bint is_old(self, uint64_t ticket) noexcept:
@@ -145,15 +147,17 @@ cdef inline Delivery* delivery(Deliveries deliveries, Py_ssize_t index) noexcept
 cdef class Deliveries:
     """The replies of one connection whose elements the cluster still keeps. See pop_tickets.pxd for the methods."""
 
-    def __cinit__(self, PopTickets tickets not None):
-        self.tickets, self.pending, self.key = tickets, WriteBuffer(), b""
+    def __cinit__(self):
+        self.pending, self.homes, self.key = WriteBuffer(), [], b""
 
-    cdef int add(self, uint64_t ticket) except -1:
-        if self.count > self.written and delivery(self, self.count - 1).group == ticket // TICKETS_PER_GROUP:
+    cdef int add(self, PopTickets home, uint64_t ticket) except -1:
+        if self.count > self.written and delivery(self, self.count - 1).group == ticket // TICKETS_PER_GROUP and (
+                self.homes[self.count - 1] is home):
             delivery(self, self.count - 1).mask |= mask_of(ticket)
         else:
             (<Delivery*>self.pending.extend(sizeof(Delivery)))[0] = Delivery(
                 ticket // TICKETS_PER_GROUP, mask_of(ticket), 0)
+            self.homes.append(home)
             self.count += 1
         return 0
 
@@ -165,7 +169,8 @@ cdef class Deliveries:
     cdef int release(self, Py_ssize_t count) except -1:
         cdef Py_ssize_t i
         for i in range(count):
-            self.tickets.released.add_set(delivery(self, i).group, delivery(self, i).mask)
+            (<PopTickets>self.homes[i]).released.add_set(delivery(self, i).group, delivery(self, i).mask)
+        del self.homes[:count]
         self.count, self.written = self.count - count, self.written - count
         self.received = max(0, self.received - count)
         self.pending.length = self.count * sizeof(Delivery)
@@ -176,6 +181,8 @@ cdef class Deliveries:
     cdef int poll(self, int fd) except -1:
         cdef Py_ssize_t count = 0
         cdef int queued_bytes = 0, unsent_bytes = 0
+        for home in self.homes:
+            (<PopTickets>home).is_held = True
         if self.written and not self.has_input and ioctl(fd, SIOCOUTQ, &queued_bytes) < 0:
             return 0                # the socket is closed, so `end` follows
         self.has_input = False
@@ -204,7 +211,8 @@ cdef class Deliveries:
         cdef Py_ssize_t i
         self.release(self.received if is_doubtful else self.written)
         for i in range(self.count):
-            self.tickets.returned.add_set(delivery(self, i).group, delivery(self, i).mask)
+            (<PopTickets>self.homes[i]).returned.add_set(delivery(self, i).group, delivery(self, i).mask)
+        self.homes.clear()
         self.count = self.written = self.received = 0
         self.pending.clear()
         return 0
@@ -214,5 +222,5 @@ cdef class Deliveries:
             return 0
         self.key, self.is_semaphore = key_bytes(key), False
         for pattern in semaphores:
-            self.is_semaphore |= matches(UNLIMITED, pattern, self.key)
+            self.is_semaphore |= matches(UNLIMITED, pattern, borrow(self.key))
         return 0

@@ -172,7 +172,9 @@ cdef class RedisConnection(Dispatcher):
     cdef bytes last_words               # the reply to invalid input, which follows all others; or None
     cdef Burst burst
     cdef uint32_t owner_withheld        # `withheld` for the EXEC that the owner is executing
-    cdef bint is_yielding               # a slice was used up, and `_resume` is scheduled
+    cdef bint is_yielding               # a slice was used up or `awaits_record`, and `_resume` will be called
+    cdef bint awaits_record             # see `fetch_first`
+    cdef bint has_fetched               # for the next command
     cdef int slice_commands             # that this node has executed itself since the last yield
     cdef bint is_winding_down           # see `stop_popping`
     cdef bint eof                       # the client has shut down its sending side
@@ -453,6 +455,8 @@ cdef class RedisConnection(Dispatcher):
         elif self.state.fast_path != OFF and not reader.oversized:
             arguments.clear()
             add_arguments(reader, arguments, reader.count)
+            if self.commands.key_checks_left and is_last and self.fetch_first(arguments):
+                return False
             verdict = self.dispatch(arguments, reader.parsed_bytes, is_last)
         if verdict == DISPATCHED:
             if self.on_command is not None:
@@ -473,6 +477,25 @@ cdef class RedisConnection(Dispatcher):
         reader.skips = not reader.unauthenticated
         self.slice_commands += self.pipeline.stage == EMPTY
         return True
+
+    cdef bint fetch_first(self, Arguments arguments) except -1:
+        """Return whether a single write waits here for its cold key. In a batch, it would delay other clients."""
+        if self.has_fetched or self.pipeline.stage != EMPTY or self.queue.is_open:
+            return False
+        cdef bytes key = self.commands.find_cold_key(self.state.client.db, arguments)
+        if key is None:
+            return False
+        self.is_yielding = self.awaits_record = self.has_fetched = True
+        self.commands.ingress.table.defer(key, self._end_fetch, self._skip_fetch)
+        return True
+
+    def _end_fetch(self):
+        if self.awaits_record:
+            self.awaits_record = False
+            self._resume()
+
+    def _skip_fetch(self, status):
+        get_running_loop().call_soon(self._end_fetch)
 
     cdef bint is_next_pop(self) except -1:
         """Return whether the next command may pop or block."""
@@ -501,7 +524,7 @@ cdef class RedisConnection(Dispatcher):
     cdef int advance(self) except -1:
         """Consume the current command."""
         self.reader.advance()
-        self.long_command = None
+        self.long_command, self.has_fetched = None, False
         return 0
 
     cdef bint waits_for_limits(self) except -1:
@@ -681,6 +704,7 @@ cdef class RedisConnection(Dispatcher):
 
     def set_caller(self, caller, RateLimiter address, *, bint is_anonymous):
         """Execute later commands as `caller`, within its rate limits and those of the client's address."""
+        self.pipeline.route = None      # it is the previous user's
         self.set_principal(caller)
         self.set_limiters(caller, address)
         self.reader.unauthenticated = is_anonymous
@@ -714,9 +738,9 @@ cdef class RedisConnection(Dispatcher):
     cdef int follow_owner_pop(self, bint is_unknown) except -1:
         ticket, self.owner_ticket = self.owner_ticket, 0
         if is_unknown:
-            self.owner.pops.cancel(ticket)
+            self.owner.pops.cancel(ticket, self.route)
         else:
-            self.follow_pop(ticket)
+            self.follow_pop(ticket, self.route)
         return 0
 
     def poll_pops(self, uint32_t max_stalled_polls):
@@ -747,6 +771,8 @@ cdef class RedisConnection(Dispatcher):
     def tick(self, int timeout_ticks):
         """Advance the timeout by one tick. Fast-path commands in flight for `timeout_ticks` ticks get an error."""
         cdef Pipeline pipeline = self.pipeline
+        if self.awaits_record:      # if the disk hangs, the command can time out only in a batch
+            self._end_fetch()
         if pipeline.stage in (EMPTY, STOPPED):
             return
         pipeline.ticks += 1

@@ -33,6 +33,8 @@ cdef class Reply(WriteBuffer):
     cdef int array(self, Py_ssize_t count) except -1
     cdef int map(self, Py_ssize_t pairs) except -1
     cdef int set(self, Py_ssize_t count) except -1
+    # Move the header that was written after the elements in [start, end) before them.
+    cdef int move_header(self, Py_ssize_t start, Py_ssize_t end) except -1
 
 
 # Format a double as Redis 7.4 does.

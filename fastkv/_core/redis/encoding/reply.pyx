@@ -2,11 +2,11 @@
 
 from cpython.conversion cimport PyOS_double_to_string
 from cpython.mem cimport PyMem_Free
-from libc.math cimport fabs, floor, isfinite, isnan
-from libc.stdint cimport int64_t, uint8_t
+from libc.math cimport fabs, floor, frexp, isfinite, isnan
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport atoi
-from libc.string cimport memcpy
+from libc.string cimport memcpy, memmove
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.decimal cimport write_decimal
@@ -17,12 +17,37 @@ from fastkv._core.redis.errors import over_limit
 
 cdef enum:
     DOUBLE_BYTES = 32
+    MAX_FRACTION_BITS = 60          # ten times such a fraction fits 64 bits
 
 cdef double MAX_PLAIN_INTEGER = 2.0 ** 62
 
 
+cdef int fixed_point_digits(uint64_t number, int bits, char* digits, int* exponent) noexcept:
+    """Do the same as `shortest_digits` for a fraction with this many bits, whose error may be below the last of them.
+
+    This is the free-format algorithm from Steele and White, "How to print floating-point numbers accurately" (1990).
+    """
+    cdef uint64_t digit = 0, one = 1ULL << bits, rest = number & (one - 1), error = 1
+    cdef int count = <int>write_decimal(number >> bits, <uint8_t*>digits) if number >= one else 0
+    exponent[0] = 0
+    while error <= rest <= one - error:
+        digit, rest, error = 10 * rest >> bits, 10 * rest & (one - 1), 10 * error
+        digits[count] = <char>(c"0" + digit)
+        count += count > 0 or digit > 0
+        exponent[0] -= 1
+    if rest + error > one and (rest >= error or 2 * rest + (digit & 1) > one):
+        count += not count
+        digits[count - 1] += 1
+    digits[count] = 0
+    return count
+
+
 cdef int shortest_digits(double number, char* digits, int* exponent) except -1:
     """Find the fewest digits that, times 10 ** `exponent`, are parsed as this positive number. Return their count."""
+    cdef int power = 0
+    cdef double mantissa = frexp(number, &power)
+    if 54 - power <= MAX_FRACTION_BITS and number != floor(number):      # most scores; Python takes five times as long
+        return fixed_point_digits(<uint64_t>(mantissa * 2.0 ** 54), 54 - power, digits, exponent)
     cdef char* text = PyOS_double_to_string(number, b"r", 0, 0, NULL)
     cdef const char* at = text
     cdef bint in_fraction = False
@@ -42,21 +67,27 @@ cdef int shortest_digits(double number, char* digits, int* exponent) except -1:
     return count
 
 
+cdef inline char* append(char* at, const char* text, int nbytes) noexcept:
+    memcpy(at, text, nbytes)
+    return at + nbytes
+
+
 cdef int write_shortest(char* text, double number) except -1:
     """Format a finite number other than 0, with an exponent where Redis uses one. Return the length."""
     cdef char[DOUBLE_BYTES] digits
     cdef int exponent = 0, count = shortest_digits(fabs(number), digits, &exponent), whole = count + exponent
-    cdef const char* sign = <const char*>b"-" if number < 0 else <const char*>b""
-    cdef const char* zeros = b"0000000"
+    cdef char* at = append(text, b"-", number < 0)
     if exponent > 7 or (exponent <= -7 and abs(whole - 1) >= 4):
-        if count == 1:
-            return snprintf(text, DOUBLE_BYTES, "%s%ce%+d", sign, digits[0], whole - 1)
-        return snprintf(text, DOUBLE_BYTES, "%s%c.%.16se%+d", sign, digits[0], digits + 1, whole - 1)
-    if exponent >= 0:
-        return snprintf(text, DOUBLE_BYTES, "%s%.17s%.*s", sign, digits, exponent, zeros)
-    if whole <= 0:
-        return snprintf(text, DOUBLE_BYTES, "%s0.%.*s%.17s", sign, -whole, zeros, digits)
-    return snprintf(text, DOUBLE_BYTES, "%s%.*s.%s", sign, whole, digits, digits + whole)
+        at = append(append(append(at, digits, 1), b".", count > 1), digits + 1, count - 1)
+        at = append(at, b"e+", 1 + (whole > 0))
+        at += write_decimal(whole - 1, <uint8_t*>at)
+    elif exponent >= 0:
+        at = append(append(at, digits, count), b"0000000", exponent)
+    elif whole <= 0:
+        at = append(append(at, b"0.0000000", 2 - whole), digits, count)
+    else:
+        at = append(append(append(at, digits, whole), b".", 1), digits + whole, -exponent)
+    return <int>(at - text)
 
 
 cdef Key write_double(char* text, double number) except *:
@@ -128,9 +159,14 @@ cdef class Reply(WriteBuffer):
     cdef int string(self, Key data) except -1:
         if data.at == NULL:
             return self.null()
-        self.line(b"$", data.nbytes)
-        self.check_limit(data.nbytes + 2)
-        cdef uint8_t* at = self.extend(data.nbytes + 2)
+        cdef uint8_t[24] digits
+        cdef Py_ssize_t count = write_decimal(data.nbytes, digits), i
+        self.check_limit(count + data.nbytes + 5)
+        cdef uint8_t* at = self.extend(count + data.nbytes + 5)
+        for i in range(count):
+            at[1 + i] = digits[i]
+        at[0], at[count + 1], at[count + 2] = b"$", b"\r", b"\n"
+        at += count + 3
         memcpy(at, data.at, data.nbytes)
         at[data.nbytes], at[data.nbytes + 1] = b"\r", b"\n"
         return 0
@@ -155,3 +191,9 @@ cdef class Reply(WriteBuffer):
 
     cdef int set(self, Py_ssize_t count) except -1:
         return self.line(b"~", count) if self.protocol == 3 else self.line(b"*", count)
+
+    cdef int move_header(self, Py_ssize_t start, Py_ssize_t end) except -1:
+        cdef bytes header = key_bytes(Key(self.data + end, self.length - end))
+        memmove(self.data + start + len(header), self.data + start, end - start)
+        memcpy(self.data + start, <const char*>header, len(header))
+        return 0

@@ -41,6 +41,8 @@ cpdef enum ClientFlag:
     NO_TOUCH = 0x08                 # CLIENT NO-TOUCH
     TRACKED = 0x10                  # its requests leave footprints; see `footprint.py`
     TRACKS_READS = 0x20             # those include the keys that it reads
+    SPANS_SHARDS = 0x40             # its node serves it all shards, so MOVED stops it, and it is then routed again
+    ASSUMES_ONE_CLUSTER = 0x80      # its node would serve it all shards, but does not know that it is part of one
 
 
 # The connection that sent the requests that follow.
@@ -74,7 +76,7 @@ cdef class CommandBatch:
     cdef int begin(
         self, Sink sink, uint64_t request_id, bytes label, const Client* client, uint32_t received_us,
     ) except -1
-    cdef int close(self) except -1
+    cpdef int close(self) except -1
 
 
 cdef int write_ticket(WriteBuffer out, uint64_t holder, uint64_t ticket) except -1

@@ -96,6 +96,11 @@ cdef class CommandBatch:
         """The encoded requests."""
         return bytes(self.requests)
 
+    @property
+    def nbytes(self):
+        """About the size of the requests, including those of the members."""
+        return self.requests.length + (self.member_bytes if self.members else 0)
+
     cdef int begin(
         self, Sink sink, uint64_t request_id, bytes label, const Client* client, uint32_t received_us,
     ) except -1:
@@ -117,7 +122,8 @@ cdef class CommandBatch:
                 self.requests.put(label, min(len(label), 255))
         return self.waiters.add(sink, request_id, 0, received_us)
 
-    cdef int close(self) except -1:
+    cpdef int close(self) except -1:
+        """Add the requests of the members."""
         cdef Member member
         cdef Py_ssize_t length = self.requests.length
         self.requests.extend(self.member_bytes)     # about as much as they add, so that it grows only once
@@ -148,10 +154,10 @@ cdef class CommandBatch:
             parts.append(part)
         return parts
 
-    def fail(self, uint16_t status, bytes text not None):
-        """Reply to all requests with an error."""
+    def fail(self, uint16_t status, bytes text not None, Py_ssize_t start=0):
+        """Reply to the requests from `start` on with an error."""
         cdef Waiter waiter
-        for waiter in self.waiters.items[:self.waiters.count]:
+        for waiter in self.waiters.items[max(0, start):self.waiters.count]:
             (<Sink>waiter.sink).reply(waiter.request_id, waiter.opcode, status, 0, text, waiter.received_us)
 
     def add(

@@ -6,11 +6,15 @@ steps are counted.
 """
 
 from libc.stdint cimport uint8_t
+from libc.string cimport memchr
 
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.encoding.slices cimport borrow
 from fastkv._core.redis.staging.workspace cimport Pages
 
 cdef enum:
     STEPS_PER_WORK = 64
+    SKIPPED_PER_STEP = 32
     SLICE_STEPS = 1 << 16
     UNDECIDED = -1
 
@@ -66,6 +70,18 @@ cdef bint pass_star(Match* m) noexcept:
     return m.position >= m.absorbed
 
 
+cdef inline void absorb(Match* m) noexcept:
+    """Let the last `*` absorb another letter. If a plain letter follows it, skip all that differ from that."""
+    cdef uint8_t following = m.pattern[m.after_star]
+    cdef const uint8_t* found
+    m.absorbed += 1
+    if following not in b"?[\\":
+        found = <const uint8_t*>memchr(m.text + m.absorbed, following, m.text_bytes - m.absorbed)
+        m.steps += ((m.text_bytes if found == NULL else found - m.text) - m.absorbed) // SKIPPED_PER_STEP
+        m.absorbed = m.text_bytes if found == NULL else found - m.text
+    m.at, m.position = m.after_star, m.absorbed
+
+
 cdef int advance(Match* m, Py_ssize_t max_steps) noexcept:
     """Return whether the text matches, or UNDECIDED once `m.steps` exceeds `max_steps`."""
     cdef Py_ssize_t after
@@ -84,16 +100,15 @@ cdef int advance(Match* m, Py_ssize_t max_steps) noexcept:
         elif m.after_star < 0:
             return False
         else:
-            m.absorbed += 1
-            m.at, m.position = m.after_star, m.absorbed
+            absorb(m)
     return UNDECIDED
 
 
-cdef inline Match new_match(bytes pattern, bytes text):
-    return Match(pattern, text, len(pattern), len(text), 0, 0, -1, 0, 0)
+cdef inline Match new_match(bytes pattern, Key text):
+    return Match(pattern, text.at, len(pattern), text.nbytes, 0, 0, -1, 0, 0)
 
 
-cdef bint matches(Pages pages, bytes pattern, bytes text) except -1:
+cdef bint matches(Pages pages, bytes pattern, Key text) except -1:
     cdef Match m = new_match(pattern, text)
     cdef int outcome = UNDECIDED
     while outcome == UNDECIDED:
@@ -105,7 +120,7 @@ cdef bint matches(Pages pages, bytes pattern, bytes text) except -1:
 
 def match_within(bytes pattern not None, bytes text not None, Py_ssize_t max_steps):
     """Return whether the text matches the pattern, or None if that takes more than `max_steps`."""
-    cdef Match m = new_match(pattern, text)
+    cdef Match m = new_match(pattern, borrow(text))
     cdef int outcome = advance(&m, max_steps)
     return None if outcome == UNDECIDED else outcome != 0
 

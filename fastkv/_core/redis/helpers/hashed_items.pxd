@@ -2,17 +2,14 @@
 
 from libc.stdint cimport uint8_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
 
 
-cdef enum:
-    PART = 16                       # items that are read at a time; a name and its value can each be very long
-
-
 # Write the name in a tree's key as a bulk string.
-cdef int write_name(Context c, bytes key) except -1
+cdef int write_name(Context c, Key key) except -1
 # Write all names, without a header.
 cdef int write_names(Context c, Tree tree) except -1
 # Execute HDEL or SREM.

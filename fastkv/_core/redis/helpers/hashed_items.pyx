@@ -2,25 +2,24 @@
 
 from libc.stdint cimport uint8_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport Collection, HASH_BYTES, hashed, open_collection, with_hash
 from fastkv._core.redis.collections.field_order cimport discard_in_order
 from fastkv._core.redis.collections.hash_fields cimport delete_field, is_expired
-from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_all
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.encoding.slices cimport borrow, skip
+from fastkv._core.redis.encoding.slices cimport skip
 
 
-cdef int write_name(Context c, bytes key) except -1:
-    return c.reply.string(skip(borrow(key), HASH_BYTES))
+cdef int write_name(Context c, Key key) except -1:
+    return c.reply.string(skip(key, HASH_BYTES))
 
 
 cdef int write_names(Context c, Tree tree) except -1:
-    cdef Py_ssize_t start
-    cdef bytes key
-    for start in range(0, tree.count, PART):
-        for key in tree.keys(start, min(start + PART, tree.count)):
-            write_name(c, key)
+    cdef TreeCursor names = visit_all(tree)
+    while names.advance():
+        write_name(c, names.key())
     return 0
 
 

@@ -60,6 +60,17 @@ cdef class PayloadInput:
         self.c.workspace.spend(OBJECT_WORK)
         return self.take(1)[0]
 
+    def string(self, *, wanted=True):
+        """Read a string. Python is too slow for the usual one, which is shorter than 16 KiB and not compressed."""
+        cdef Cursor ahead = self.cursor
+        cdef uint8_t first = 0
+        if read_u8(&ahead, &first) or first >= 0x80:
+            return rdb.Cursor.string(self, wanted=wanted)
+        self.take(1)
+        cdef Py_ssize_t nbytes = first if first < 0x40 else (first & 0x3F) << 8 | self.take(1)[0]
+        self.count(nbytes)
+        return (<const char*>self.take(nbytes))[:nbytes]
+
     def decompress(self, bytes packed not None, nbytes):
         """Return exactly `nbytes`, or None. In Python, this would be too slow for long values."""
         if nbytes > 88 * len(packed):       # three bytes expand to at most 264

@@ -21,14 +21,15 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.collections.collection cimport HASH_BYTES, SCORE_BYTES, Collection, decode_score
-from fastkv._core.redis.collections.field_order cimport ItemCursor, visit_items
+from fastkv._core.redis.collections.field_order cimport visit_items
 from fastkv._core.redis.collections.hash_fields cimport field_deadline
-from fastkv._core.redis.collections.tree cimport Tree
-from fastkv._core.redis.collections.tree_node cimport Node, corrupt
+from fastkv._core.redis.collections.tree cimport Tree, TreeCursor, visit_all, visit_range
+from fastkv._core.redis.collections.tree_node cimport corrupt
 from fastkv._core.redis.commands.stream_state cimport (
-    ID_BYTES, NODE_ENTRIES, Consumer, Group, Id, Pending, Span, Stream, as_stream, decode_id, unpack_fields,
+    ID_BYTES, NODE_ENTRIES, Consumer, Group, Id, Pending, Span, Stream, as_stream, borrow_fields, decode_id,
 )
-from fastkv._core.redis.encoding.slices cimport borrow, skip
+from fastkv._core.redis.encoding.argument_list cimport Arguments
+from fastkv._core.redis.encoding.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.staging.workspace cimport Pages
 from fastkv._core.state.field_timers cimport first_field_deadline
 from fastkv._core.state.pages cimport store_big_endian
@@ -202,59 +203,48 @@ cdef int write_value(RdbWriter writer, uint8_t key_type, bytes data) except -1:
     return end_element(writer)
 
 
-cdef inline Node advance(Tree tree, Node path, Py_ssize_t position):
-    """Return the path to `position`, given None or the path to the previous position. Each leaf is read once."""
-    if path is None or path.index + 1 == path.size:
-        return tree.seek_at(position)
-    path.index += 1
-    return path
-
-
-cdef inline Key checked_key(Tree tree, Node path, Py_ssize_t min_bytes) except *:
-    cdef Key key = tree.key(path)
+cdef inline Key checked_key(TreeCursor cursor, Py_ssize_t min_bytes) except *:
+    cdef Key key = cursor.key()
     if key.nbytes < min_bytes:
-        raise corrupt(path.number)
+        raise corrupt(cursor.leaf.number)
     return key
 
 
 cdef int write_elements(RdbWriter writer, uint8_t key_type, Collection collection) except -1:
-    cdef ItemCursor cursor = visit_items(collection)
-    cdef Tree tree = collection.items
-    cdef Node path
+    cdef TreeCursor cursor = visit_items(collection)
     cdef Key entry
     cdef double score
-    put_length(writer.out, tree.count)
-    while (path := cursor.advance()) is not None:
+    put_length(writer.out, collection.items.count)
+    while cursor.advance():
         if key_type == KeyType.TYPE_SORTED_SET:
-            entry = checked_key(tree, path, SCORE_BYTES)
+            entry = checked_key(cursor, SCORE_BYTES)
             score = decode_score(entry.at)
             put_string(writer.out, skip(entry, SCORE_BYTES))
             memcpy(writer.out.extend(SCORE_BYTES), &score, SCORE_BYTES)
         elif key_type != KeyType.TYPE_LIST:
-            put_string(writer.out, skip(checked_key(tree, path, HASH_BYTES), HASH_BYTES))
+            put_string(writer.out, skip(checked_key(cursor, HASH_BYTES), HASH_BYTES))
         if key_type in (KeyType.TYPE_LIST, KeyType.TYPE_HASH):
-            put_string(writer.out, tree.value(path))
+            put_string(writer.out, cursor.value())
         end_element(writer)
     return 0
 
 
 cdef int write_expiring_hash(RdbWriter writer, Collection fields, uint64_t first_ms) except -1:
     """Redis has each deadline before its field, relative to the first. Valkey has it after the value."""
-    cdef ItemCursor cursor = visit_items(fields)
+    cdef TreeCursor cursor = visit_items(fields)
     cdef uint64_t deadline_ms
-    cdef Node path
     cdef bytes name
     first_ms = shift_time(first_ms, writer.offset_ms)
     if not writer.for_valkey:
         writer.out.put_u64(first_ms)
     put_length(writer.out, fields.items.count)
-    while (path := cursor.advance()) is not None:
-        name = key_bytes(checked_key(fields.items, path, HASH_BYTES))
+    while cursor.advance():
+        name = key_bytes(checked_key(cursor, HASH_BYTES))
         deadline_ms = shift_time(field_deadline(fields, name), writer.offset_ms)
         if not writer.for_valkey:
             put_length(writer.out, deadline_ms - first_ms + 1 if deadline_ms else 0)
         put_string(writer.out, skip(borrow(name), HASH_BYTES))
-        put_string(writer.out, fields.items.value(path))
+        put_string(writer.out, cursor.value())
         if writer.for_valkey:
             writer.out.put_u64(deadline_ms or UINT64_MAX)
         end_element(writer)
@@ -269,17 +259,14 @@ cdef inline bint has_two_forms(Py_ssize_t cell_bytes) noexcept:
 
 def is_unportable_stream(bytes head not None, Pages pages not None):
     """Return whether a stream has an unportable cell."""
-    cdef Tree entries = as_stream(None, open_head(head, pages)).entries
-    cdef Py_ssize_t position
-    cdef Node path = None
-    cdef Key fields
-    for position in range(entries.count):
-        path = advance(entries, path, position)
-        fields = entries.value(path)
-        if fields.nbytes > NODE_BYTES:
-            for cell in unpack_fields(key_bytes(fields)):
-                if has_two_forms(LONG_STRING_HEADER_BYTES + len(cell)):
-                    return True
+    cdef TreeCursor entries = visit_all(as_stream(None, open_head(head, pages)).entries)
+    cdef Arguments cells = Arguments()
+    cdef Py_ssize_t i
+    while entries.advance():
+        borrow_fields(entries.value(), cells)
+        for i in range(cells.count):
+            if has_two_forms(LONG_STRING_HEADER_BYTES + cells.at(i).nbytes):
+                return True
     return False
 
 
@@ -307,8 +294,8 @@ cdef class Listpack:
                 self.out.length -= 6
         return self.end_cell(self.out.length - start)
 
-    cdef int add_string(self, bytes text) except -1:
-        cdef Py_ssize_t start = self.out.length, nbytes = len(text)
+    cdef int add_string(self, Key text) except -1:
+        cdef Py_ssize_t start = self.out.length, nbytes = text.nbytes
         if nbytes < 1 << 6:
             self.out.put_u8(<uint8_t>(0x80 | nbytes))
         elif nbytes < 1 << 12:
@@ -317,7 +304,7 @@ cdef class Listpack:
         else:
             self.out.put_u8(0xF0)
             store_u32(self.out.extend(4), <unsigned int>nbytes)
-        self.out.put(text, nbytes)
+        self.out.put(text.at, nbytes)
         return self.end_cell(self.out.length - start)
 
     cdef int end_cell(self, Py_ssize_t nbytes) except -1:
@@ -339,44 +326,54 @@ cdef class Listpack:
         return Key(self.out.data, self.out.length)
 
 
-cdef list read_node(RdbWriter writer, Tree entries, Py_ssize_t start):
-    """Return the (ID, stored fields) of the entries in the node that starts at a position."""
-    cdef Py_ssize_t nbytes = 0, position = start
-    cdef Node path = None
-    cdef bytes fields
-    cdef list node = []
-    while position < min(entries.count, start + NODE_ENTRIES) and nbytes < NODE_BYTES:
-        path = advance(entries, path, position)
-        fields = key_bytes(entries.value(path))
-        node.append((key_bytes(entries.key(path)), fields))
-        nbytes, position = nbytes + len(fields), position + 1
-    writer.pages.spend(len(node) + nbytes // 128)
-    return node
+cdef Py_ssize_t count_node_entries(RdbWriter writer, Tree entries, Py_ssize_t start) except -1:
+    """Return the number of entries in the node that starts at a position."""
+    cdef TreeCursor cursor = visit_range(entries, start, min(entries.count, start + NODE_ENTRIES))
+    cdef Py_ssize_t count = 0, nbytes = 0
+    while nbytes < NODE_BYTES and cursor.advance():
+        count, nbytes = count + 1, nbytes + cursor.value().nbytes
+    writer.pages.spend(nbytes // 128)
+    return count
 
 
-cdef int write_node(RdbWriter writer, list node) except -1:
+cdef bint have_same_names(Arguments one, Arguments other) except -1:
+    cdef Py_ssize_t i
+    if one.count != other.count:
+        return False
+    for i in range(0, one.count, 2):
+        if not are_equal(one.at(i), other.at(i)):
+            return False
+    return True
+
+
+cdef int write_node(RdbWriter writer, Tree entries, Py_ssize_t start, Py_ssize_t count) except -1:
+    cdef TreeCursor cursor = visit_range(entries, start, start + count)
     cdef Listpack pack = Listpack(writer)
-    cdef bytes cell, encoded_id, stored, first_id = node[0][0]
+    cdef bytes first_id = entries.key_at(start), first_fields = entries.value_at(start)
     cdef Id entry_id, base = decode_id(first_id)
-    cdef list cells, names = unpack_fields(node[0][1])[::2]
+    cdef Arguments first = Arguments(), cells = Arguments()
     cdef bint has_same_names
-    for number in (len(node), 0, len(names)):       # live and deleted entries, fields
-        pack.add_integer(number)
-    for cell in names:
-        pack.add_string(cell)
+    cdef Py_ssize_t i
+    borrow_fields(borrow(first_fields), first)
+    for i in (count, 0, first.count // 2):          # live and deleted entries, fields
+        pack.add_integer(i)
+    for i in range(0, first.count, 2):
+        pack.add_string(first.at(i))
     pack.add_integer(0)
-    for encoded_id, stored in node:
-        entry_id, cells = decode_id(encoded_id), unpack_fields(stored)
-        has_same_names = cells[::2] == names
+    while cursor.advance():
+        entry_id = decode_id(key_bytes(cursor.key()))
+        borrow_fields(cursor.value(), cells)
+        has_same_names = have_same_names(cells, first)
         pack.add_integer(SAME_FIELDS if has_same_names else 0)
         pack.add_integer(<int64_t>(entry_id.ms - base.ms))
         pack.add_integer(<int64_t>(entry_id.sequence - base.sequence))
         if not has_same_names:
-            pack.add_integer(len(cells) // 2)
-        for cell in cells[1::2] if has_same_names else cells:
-            pack.add_string(cell)
-        pack.add_integer(3 + (len(names) if has_same_names else 1 + len(cells)))    # the entry's cells before this one
-        writer.pages.spend(len(cells))
+            pack.add_integer(cells.count // 2)
+        for i in range(cells.count):
+            if i % 2 or not has_same_names:
+                pack.add_string(cells.at(i))
+        pack.add_integer(3 + (cells.count // 2 if has_same_names else 1 + cells.count))     # its cells before this one
+        writer.pages.spend(cells.count)
     put_string(writer.out, borrow(first_id))
     put_string(writer.out, pack.finish())
     return end_element(writer)
@@ -388,17 +385,16 @@ cdef int put_id(WriteBuffer out, Id entry_id) except -1:
 
 
 cdef int write_stream(RdbWriter writer, Stream stream) except -1:
-    cdef Py_ssize_t position = 0, node_count = 0
-    cdef list node
+    cdef Py_ssize_t count, position = 0, node_count = 0
     cdef Span groups
     while position < stream.entries.count:      # the number of nodes comes first, and depends on the entries' sizes
-        position, node_count = position + len(read_node(writer, stream.entries, position)), node_count + 1
+        position, node_count = position + count_node_entries(writer, stream.entries, position), node_count + 1
     put_length(writer.out, node_count)
     position = 0
     while position < stream.entries.count:
-        node = read_node(writer, stream.entries, position)
-        write_node(writer, node)
-        position += len(node)
+        count = count_node_entries(writer, stream.entries, position)
+        write_node(writer, stream.entries, position, count)
+        position += count
     put_length(writer.out, stream.entries.count)
     put_id(writer.out, stream.last)
     put_id(writer.out, decode_id(stream.first_id()))
@@ -434,17 +430,15 @@ cdef int write_group(RdbWriter writer, Group group) except -1:
 
 cdef int write_consumer(RdbWriter writer, Group group, Consumer consumer) except -1:
     cdef Span span = group.pending_span(consumer)
-    cdef Py_ssize_t position
-    cdef Node path = None
+    cdef TreeCursor cursor = visit_range(group.owned, span.start, span.stop)
     cdef Key owned
     put_string(writer.out, borrow(consumer.name))
     writer.out.put_u64(<uint64_t>consumer.seen_ms)
     if writer.has_active_times:
         writer.out.put_u64(<uint64_t>consumer.active_ms)
     put_length(writer.out, span.stop - span.start)
-    for position in range(span.start, span.stop):
-        path = advance(group.owned, path, position)
-        owned = checked_key(group.owned, path, ID_BYTES)
+    while cursor.advance():
+        owned = checked_key(cursor, ID_BYTES)
         writer.out.put(owned.at + owned.nbytes - ID_BYTES, ID_BYTES)
         end_element(writer)
     return end_element(writer)

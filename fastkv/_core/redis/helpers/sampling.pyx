@@ -11,7 +11,7 @@ from fastkv._core.redis.collections.tree cimport Tree
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.helpers.arguments cimport format_integer, to_cursor, to_integer
 from fastkv._core.redis.helpers.glob cimport matches
-from fastkv._core.redis.encoding.slices cimport is_option
+from fastkv._core.redis.encoding.slices cimport borrow, is_option
 
 import array
 
@@ -64,15 +64,16 @@ cdef list scan_page(
         else:
             raise invalid_scan_option(arguments.at(i))
         i += 2
-    items = scan_hashed(tree, cursor, min(count, MAX_SCAN_COUNT))
+    cdef bint with_values = no_values == NULL or not no_values[0]
+    items = scan_hashed(tree, cursor, min(count, MAX_SCAN_COUNT), with_values)
     nbytes = total_bytes(items)
     while cursor[0] and tree.count <= whole_count and nbytes <= SMALL_BYTES:
-        more = scan_hashed(tree, cursor, DEFAULT_SCAN_COUNT)
+        more = scan_hashed(tree, cursor, DEFAULT_SCAN_COUNT, with_values)
         nbytes += total_bytes(more)
         items += more
     for i in range(0, len(items), 2):
         name = (<bytes>items[i])[HASH_BYTES:]
-        if pattern is None or matches(c.workspace, pattern, name):
+        if pattern is None or matches(c.workspace, pattern, borrow(name)):
             found.append(name)
             found.append(items[i + 1])
     return found

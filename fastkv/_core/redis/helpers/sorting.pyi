@@ -1,1 +1,4 @@
-"""Only Cython code uses this module."""
+from typing import final
+
+@final
+class Rows: ...

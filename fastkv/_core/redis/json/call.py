@@ -1,6 +1,7 @@
 """What the JSON commands get from the engine, and what their reads and writes share."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 from fastkv._core.redis.errors import ReplyError
@@ -12,7 +13,15 @@ class Status(bytes):
     """A reply that is a simple string."""
 
 
-Reply = bytes | int | float | Sequence["Reply"] | None
+@dataclass(slots=True)
+class Items:
+    """An array whose elements are made while the reply is written, so that they never exist all at once."""
+
+    count: int
+    elements: Iterable[Reply]
+
+
+type Reply = bytes | int | float | Sequence[Reply] | Items | None
 OK = Status(b"OK")
 LEGACY_ROOT = parse_path(b".")
 NO_KEY = b"ERR could not perform this operation on a key that doesn't exist"

@@ -11,6 +11,8 @@ from libc.string cimport memcmp
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u32
 from fastkv._core.internal_key cimport hash_key
+from fastkv._core.json_bounds cimport PART_BYTES, string_part_end
+from fastkv._core.redis.json.fields cimport Fields
 from fastkv._core.redis.json.text cimport BYTES_PER_WORK, MAX_DEPTH, SLICE_BYTES, Budget, Text
 
 import orjson
@@ -18,9 +20,7 @@ import orjson
 from fastkv._core.redis.errors import ReplyError
 
 cdef enum:
-    COMPARED_NAMES = 128            # of one object. A dictionary finds the repeated names of a larger one
-    FIELD_BYTES = 200               # in that dictionary
-    SCALAR_COPIES = 8               # that orjson makes
+    COMPARED_NAMES = 128            # of one object. A hash table finds the repeated names of a larger one
     EXACT_DIGITS = 15               # a double keeps this many
 
 TOO_DEEP = b"ERR the document would be nested more than %d levels deep" % <int>MAX_DEPTH
@@ -59,27 +59,27 @@ cdef class Normalizer:
         self.at = end
         return 0
 
-    cdef int convert(self, Py_ssize_t end) except -1:
-        cdef Py_ssize_t held_bytes = self.budget.held_bytes
-        self.budget.hold(SCALAR_COPIES * (end - self.at))
-        self.budget.spend(4 + (end - self.at) // BYTES_PER_WORK)
+    cdef bytes convert(self, bytes scalar):
+        self.budget.spend(4 + len(scalar) // (BYTES_PER_WORK // 2))
         try:
-            self.out.write(orjson.dumps(orjson.loads(self.source[self.at:end])))
+            return orjson.dumps(orjson.loads(scalar))
         except orjson.JSONDecodeError as error:
             raise self.invalid(error.msg) from None
-        self.budget.held_bytes, self.at = held_bytes, end
-        return 0
 
     cdef int string(self) except -1:
         cdef const uint8_t* data = self.data
-        cdef Py_ssize_t end = self.at + 1
-        while 0x20 <= data[end] < 0x80 and data[end] != c'"' and data[end] != c"\\":
+        cdef Py_ssize_t start, end = self.at + 1, enough = end + PART_BYTES
+        while 0x20 <= data[end] < 0x80 and data[end] != c'"' and data[end] != c"\\" and end < enough:
             end += 1
-        if data[end] == c'"':
-            return self.copy(end + 1)
-        while data[end] and data[end] != c'"':
-            end += 2 if data[end] == c"\\" and data[end + 1] else 1
-        return self.convert(min(end + 1, len(self.source)))
+        self.out.put(data + self.at, end - self.at)
+        while data[end] != c'"':
+            if end == len(self.source):
+                raise self.invalid("the string has no closing quote")
+            start, end = end, string_part_end(self.source, end)
+            part = self.convert(b'"%b"' % self.source[start:end])
+            self.out.put(<const uint8_t*>part + 1, len(part) - 2)
+        self.at = end + 1
+        return self.out.put_u8(c'"')
 
     cdef int number(self) except -1:
         cdef const uint8_t* data = self.data
@@ -98,7 +98,13 @@ cdef class Normalizer:
             is_normal = False
         while data[end] in b"0123456789+-.eE":
             end, is_normal = end + 1, False
-        return self.copy(end) if is_normal and end - first <= EXACT_DIGITS else self.convert(end)
+        if is_normal and end - first <= EXACT_DIGITS:
+            return self.copy(end)
+        if end - first > PART_BYTES:
+            raise self.invalid(f"the number has more than {<int>PART_BYTES} digits")
+        self.out.write(self.convert(self.source[self.at:end]))
+        self.at = end
+        return 0
 
     cdef int scalar(self) except -1:
         cdef uint8_t byte = self.data[self.at]
@@ -134,17 +140,26 @@ cdef class Normalizer:
         return found
 
     cdef int close(self, const Level* level) except -1:
-        """End an array or an object. A repeated name keeps its first position and its last value."""
+        """End an array or an object."""
         self.copy(self.at + 1)
         if self.may_repeat_names(level):
-            held_bytes, fields = self.budget.held_bytes, {}
-            text = Text((<const char*>self.out.data)[level.start:self.out.length], self.budget)
-            for start, end, name_at in text.items(text.root):
-                self.budget.hold(FIELD_BYTES + 2 * (end - name_at))
-                fields[text.data[name_at:start]] = text.data[name_at:end]
-            self.out.length, self.budget.held_bytes = level.start, held_bytes
-            self.out.write(b"{%b}" % b",".join(fields.values()))
+            self.remove_repeated_names(level.start)
         self.hashes.length = level.first_hash
+        return 0
+
+    cdef int remove_repeated_names(self, Py_ssize_t start) except -1:
+        """Rewrite the object at the end of the output. A repeated name keeps its first position and its last value."""
+        cdef Py_ssize_t held_bytes = self.budget.held_bytes
+        cdef Text text = Text(self.budget.copy(self.out.data + start, self.out.length - start), self.budget)
+        cdef Fields fields = Fields(text, text.root)
+        if fields.has_repeated_names:
+            self.out.length = start + 1
+            for field in text.items(text.root):
+                if (last := fields.pop(text, field)) is not None:
+                    self.out.put(<const uint8_t*>text.data + <Py_ssize_t>last[2], last[1] - last[2])
+                    self.out.put_u8(c",")
+            self.out.data[self.out.length - 1] = c"}"
+        self.budget.held_bytes = held_bytes
         return 0
 
     cdef bytes run(self):
@@ -178,13 +193,16 @@ cdef class Normalizer:
             self.copy(self.at + 1)
         if self.peek() or self.at < len(self.source):
             raise self.invalid("expected the end of the text")
-        return self.out.take()
+        return self.budget.copy(self.out.data, self.out.length)
 
 
 def normalize(bytes source not None, Budget budget not None):
     """Return the normalized text of a JSON value. Raises ReplyError, with the position, if it is invalid."""
     cdef Normalizer normalizer = Normalizer.__new__(Normalizer)
+    budget.spend(8)
     budget.hold(3 * len(source))
     normalizer.source, normalizer.data, normalizer.budget = source, source, budget
     normalizer.out, normalizer.hashes = WriteBuffer(), WriteBuffer()
-    return normalizer.run()
+    cdef bytes text = normalizer.run()
+    budget.held_bytes += len(text) - 3 * len(source)
+    return text

@@ -7,6 +7,7 @@ from typing import NamedTuple, NoReturn
 import orjson
 
 from fastkv._core.redis.errors import ReplyError
+from fastkv._core.redis.json.values import encode
 
 MAX_PATH_BYTES = 16_384
 MAX_NESTING = 32
@@ -154,7 +155,7 @@ class _Parser:
             self._expect("]")
             return step
         name = self._match(_NAME)
-        return Names((orjson.dumps(name),)) if name else None
+        return Names((encode(name),)) if name else None
 
     def _bracket(self) -> Step:
         if self._take("*"):
@@ -190,7 +191,7 @@ class _Parser:
                 self.fail(r"an escape as in JSON, such as \n or \u00f6; write a backslash as \\")
             return "\b"
 
-        return orjson.dumps(_ESCAPE.sub(unescape, quoted)[1:-1]) if quoted else b""
+        return encode(_ESCAPE.sub(unescape, quoted)[1:-1]) if quoted else b""
 
     def _logic(self, operator: str) -> Test:
         tests: list[Test] = []

@@ -2,36 +2,31 @@
 
 import operator
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from itertools import islice
-from typing import Any
 
 from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.json.path_syntax import Filter, Indexes, Logic, Names, Query, Step, Test
-from fastkv._core.redis.json.text import Text
-from fastkv._core.redis.json.values import ARRAY, NODE_BYTES, OBJECT, STRING, Node, are_equal, decode
+from fastkv._core.redis.json.patterns import search
+from fastkv._core.redis.json.text import NODE_BYTES, Nodes, Text
+from fastkv._core.redis.json.values import ARRAY, OBJECT, STRING, Node, are_equal, decode
 
 MAX_MATCHES = 1_000_000
-MAX_PATTERN_BYTES = 4096
-PATTERN_MEMORY_BYTES = 1 << 20
-MAX_MATCH_STEPS = 50_000_000
-"""A search cannot pause, and at worst runs each of its instructions on each byte."""
 _ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge, "==": operator.eq}
 
 
-def select(text: Text, steps: tuple[Step, ...], start: Node | None = None) -> list[Node]:
+def select(text: Text, steps: tuple[Step, ...], start: Node | None = None) -> Nodes:
     """Return the matches, from the root or from `start`. Raises ReplyError if any step has too many."""
-    nodes, budget = [start or text.root], text.budget
+    budget = text.budget
+    nodes = Nodes(budget)
+    nodes.append(start or text.root)
     for step in steps:
-        found: list[Node] = []
+        found = Nodes(budget)
         for node in nodes:
-            budget.spend(4)
             for match in _apply(text, step, node):
-                budget.hold(NODE_BYTES)
                 found.append(match)
                 if len(found) > MAX_MATCHES:
                     raise ReplyError(b"ERR the path has more than %d matches; select fewer values" % MAX_MATCHES)
-        budget.held_bytes -= NODE_BYTES * (len(nodes) - 1)
+        budget.held_bytes -= NODE_BYTES * len(nodes)
         nodes = found
     return nodes
 
@@ -90,7 +85,7 @@ def _evaluate(text: Text, term: Query | bytes, node: Node) -> tuple[Text, Node] 
         literal = Text(term, text.budget)
         return literal, literal.root
     found = select(text, term.steps, None if term.is_absolute else node)
-    return (text, found[0]) if len(found) == 1 else None
+    return (text, only) if len(found) == 1 and (only := found.first) else None
 
 
 def _compare(left: tuple[Text, Node], comparison: str, right: tuple[Text, Node]) -> bool:
@@ -99,40 +94,7 @@ def _compare(left: tuple[Text, Node], comparison: str, right: tuple[Text, Node])
         return comparison == "==" and are_equal(*left, *right)
     one, other = decode(*left), decode(*right)
     if comparison == "=~":
-        return kinds == {STRING} and _search(left[0], other.encode(), one.encode())
+        return kinds == {STRING} and search(left[0].budget, other, one)
     if type(one) is not type(other) and {type(one), type(other)} != {int, float}:
         return False
     return "=" in comparison if one is None else bool(_ORDERS[comparison](one, other))
-
-
-def _search(text: Text, pattern: bytes, subject: bytes) -> bool:
-    if len(pattern) > MAX_PATTERN_BYTES:
-        raise ReplyError(b"ERR regular expression too long: the limit is %d bytes" % MAX_PATTERN_BYTES)
-    misses = _compile.cache_info().misses
-    expression = _compile(pattern)
-    text.budget.spend(100_000 if _compile.cache_info().misses > misses else 50)
-    if isinstance(expression, bytes):
-        raise ReplyError(expression)
-    steps = expression.programsize * len(subject)
-    if steps > MAX_MATCH_STEPS:
-        raise ReplyError(b"ERR the regular expression is too complex for a string of %d bytes" % len(subject))
-    text.budget.spend(steps // 32)
-    return expression.search(subject) is not None
-
-
-@lru_cache(maxsize=8)
-def _compile(pattern: bytes) -> Any:
-    """Return a pattern that runs in linear time, or the text of the error if RE2 cannot compile it."""
-    import re2  # type: ignore[import-untyped]  # only these filters need it
-
-    options = re2.Options()
-    options.max_mem, options.log_errors, options.never_capture = PATTERN_MEMORY_BYTES, False, True
-    try:
-        return re2.compile(pattern, options)
-    except re2.error as error:
-        if "too large" in str(error):
-            return b"ERR the regular expression is too complex; use smaller repetitions"
-        reason = b" ".join(error.args[0][:200].split())
-        return b"ERR invalid regular expression: %b; use the syntax of RE2, which repeats at most 1000 times" % reason
-    finally:
-        re2.purge()     # its own cache would keep 128

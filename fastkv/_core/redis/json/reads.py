@@ -4,20 +4,20 @@ With JSONPath, a reply has an element for each match, which is null for a value 
 it is that of the first match.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice
 
 import orjson
 
 from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
-from fastkv._core.redis.json.call import NO_KEY, Call, Reply, Status, no_match, path_at, wrong_type
+from fastkv._core.redis.json.call import NO_KEY, Call, Items, Reply, Status, no_match, path_at, wrong_type
 from fastkv._core.redis.json.normalize import normalize
+from fastkv._core.redis.json.output import Output
 from fastkv._core.redis.json.path_syntax import Path
 from fastkv._core.redis.json.paths import select
-from fastkv._core.redis.json.text import Text
+from fastkv._core.redis.json.text import NODE_BYTES, Text
 from fastkv._core.redis.json.values import (
     ARRAY,
-    NODE_BYTES,
     OBJECT,
     STRING,
     Layout,
@@ -33,45 +33,64 @@ from fastkv._core.redis.json.values import (
 DEBUG_HELP = [b"MEMORY <key> [path] - the size of each value's text", b"HELP - this message"]
 
 
-def _matches_as_json(text: Text, path: Path, *, is_legacy: bool) -> bytes | None:
+def _write_matches(text: Text, path: Path, out: Output, *, is_legacy: bool) -> bool:
+    """Append the matches as JSON. Return False if a legacy path has none."""
     nodes = select(text, path.steps)
     if is_legacy:
-        return source_of(text, nodes[0]) if nodes else None
-    return b"[%b]" % b",".join([source_of(text, node) for node in nodes])
+        if node := nodes.first:
+            out.copy(text.data, node[0], node[1])
+        return node is not None
+    out.write(b"[")
+    for index, (start, end, _) in enumerate(nodes):
+        out.write(b"," if index else b"")
+        out.copy(text.data, start, end)
+    out.write(b"]")
+    return True
 
 
-def get(call: Call, arguments: list[bytes]) -> Reply:
-    """Execute JSON.GET."""
-    options, paths, positions = {}, {}, iter(range(1, len(arguments)))
+def _get_arguments(call: Call, arguments: list[bytes]) -> tuple[dict[str, bytes], list[Path]]:
+    """Return the options and the paths of JSON.GET."""
+    options, paths, positions = {}, [], iter(range(1, len(arguments)))
     for at in positions:
+        call.budget.spend(4)
         if (word := arguments[at].lower()) in (b"indent", b"newline", b"space"):
             if next(positions, None) is None:
                 raise ReplyError(b"ERR wrong number of arguments for 'json.get' command")
             options[word.decode()] = arguments[at + 1]
         elif word != b"noescape":
+            paths.append(path_at(call, arguments, at))
             call.budget.hold(NODE_BYTES * len(word))
-            paths[at] = path_at(call, arguments, at)
+    return options, paths
+
+
+def get(call: Call, arguments: list[bytes]) -> Reply:
+    """Execute JSON.GET. With several paths, the reply is an object that has each of them as a name."""
+    options, paths = _get_arguments(call, arguments)
     if (text := call.read(arguments[0])) is None:
         return None
-    is_legacy, found = all(path.is_legacy for path in paths.values()), {}
-    for path in paths.values() or [path_at(call, [], 0)]:
-        if (matches := _matches_as_json(text, path, is_legacy=is_legacy)) is None:
-            raise no_match(path, as_given=len(paths) > 1)
-        found[path.text] = matches
-    if len(paths) > 1:
-        reply = b"{%b}" % b",".join(b"%b:%b" % (orjson.dumps(name.decode()), each) for name, each in found.items())
-    else:
-        (reply,) = found.values()
-    if not options:
-        return reply
-    compact, out = Text(reply, call.budget), bytearray()
-    format_value(compact, compact.root, Layout(**options), out)
-    return bytes(out)
+    is_legacy, is_object = all(path.is_legacy for path in paths), len(paths) > 1
+    out = Output(call.budget)
+    written: set[bytes] = set()
+    for path in paths or [path_at(call, [], 0)]:
+        call.budget.spend(2)
+        if path.text in written:
+            continue
+        if is_object:
+            out.write(b"%b%b:" % (b"," if written else b"{", orjson.dumps(path.text.decode())))
+        written.add(path.text)
+        if not _write_matches(text, path, out, is_legacy=is_legacy):
+            raise no_match(path, as_given=is_object)
+    out.write(b"}" if is_object else b"")
+    if options:
+        compact = Text(out.take(), call.budget)
+        format_value(compact, compact.root, Layout(**options), out)
+    return out.take()
 
 
 def mget(call: Call, arguments: list[bytes]) -> Reply:
     """Execute JSON.MGET."""
     path, replies = path_at(call, arguments, len(arguments) - 1), []
+    out = Output(call.budget)
     for key in arguments[:-1]:
         held_bytes = call.budget.held_bytes
         try:
@@ -80,7 +99,8 @@ def mget(call: Call, arguments: list[bytes]) -> Reply:
             if error.text != WRONG_TYPE:
                 raise
             text = None
-        replies.append(reply := text and _matches_as_json(text, path, is_legacy=path.is_legacy))
+        reply = out.take() if text and _write_matches(text, path, out, is_legacy=path.is_legacy) else None
+        replies.append(reply)
         call.budget.held_bytes = held_bytes
         call.budget.hold(NODE_BYTES + len(reply or b""))
     return replies
@@ -91,21 +111,23 @@ def type_of(call: Call, arguments: list[bytes]) -> Reply:
     path, text = path_at(call, arguments, 1), call.read(arguments[0])
     reply: Reply = None
     if text is not None:
-        names = [type_name(text, node) for node in select(text, path.steps)]
-        reply = next(iter(names), None) if path.is_legacy else names
+        nodes = select(text, path.steps)
+        names = (type_name(text, node) for node in nodes)
+        reply = next(names, None) if path.is_legacy else Items(len(nodes), names)
     return [reply] if call.protocol == 3 else reply
 
 
-def _each(text: Text, path: Path, kind: int, read: Callable[[Text, Node], Reply]) -> list[Reply]:
-    return [read(text, node) if text.data[node[0]] == kind else None for node in select(text, path.steps)]
+def _each(text: Text, path: Path, kind: int, read: Callable[[Text, Node], Reply]) -> Items:
+    nodes = select(text, path.steps)
+    return Items(len(nodes), (read(text, node) if text.data[node[0]] == kind else None for node in nodes))
 
 
 def _first(text: Text, path: Path, kind: int, name: bytes) -> Node | None:
     """Return the first match. Raises ReplyError if it is not of this kind, whose name is given."""
-    nodes = select(text, path.steps)
-    if nodes and text.data[nodes[0][0]] != kind:
-        raise wrong_type(name, type_name(text, nodes[0]))
-    return nodes[0] if nodes else None
+    node = select(text, path.steps).first
+    if node and text.data[node[0]] != kind:
+        raise wrong_type(name, type_name(text, node))
+    return node
 
 
 def _each_or_first(text: Text, path: Path, kind: int, name: bytes, read: Callable[[Text, Node], Reply]) -> Reply:
@@ -121,7 +143,7 @@ def string_length(text: Text, node: Node) -> int:
     """Return the number of bytes that a string has in UTF-8."""
     if text.data.find(b"\\", node[0], node[1]) < 0:
         return node[1] - node[0] - 2
-    return len(decode(text, node).encode())
+    return len(decode(text, node))
 
 
 def strlen(call: Call, arguments: list[bytes]) -> Reply:
@@ -143,10 +165,12 @@ def arrlen(call: Call, arguments: list[bytes]) -> Reply:
     path, text = path_at(call, arguments, 1), call.read(arguments[0])
     if text is None:
         return _missing(path, ReplyError(NO_KEY))
-    lengths = _each(text, path, ARRAY, Text.count)
-    if path.is_legacy and (not lengths or lengths[0] is None):
-        raise no_match(path, b"not an array" if lengths else b"", as_given=True)
-    return lengths[0] if path.is_legacy else lengths
+    if not path.is_legacy:
+        return _each(text, path, ARRAY, Text.count)
+    node = select(text, path.steps).first
+    if node is None or text.data[node[0]] != ARRAY:
+        raise no_match(path, b"not an array" if node else b"", as_given=True)
+    return text.count(node)
 
 
 def objlen(call: Call, arguments: list[bytes]) -> Reply:
@@ -160,15 +184,21 @@ def objlen(call: Call, arguments: list[bytes]) -> Reply:
     return node and text.count(node)
 
 
+def _names(text: Text, node: Node) -> Items:
+    return Items(text.count(node), (name_of(text, field) for field in text.items(node)))
+
+
 def objkeys(call: Call, arguments: list[bytes]) -> Reply:
     """Execute JSON.OBJKEYS."""
     path, text = path_at(call, arguments, 1), call.read(arguments[0])
     if text is None:
         return _missing(path, ReplyError(NO_KEY))
-    names = _each(text, path, OBJECT, lambda text, node: [name_of(text, field) for field in text.items(node)])
-    if path.is_legacy and names[:1] == [None]:
+    if not path.is_legacy:
+        return _each(text, path, OBJECT, _names)
+    node = select(text, path.steps).first
+    if node and text.data[node[0]] != OBJECT:
         raise no_match(path, b"not an object")
-    return next(iter(names), None) if path.is_legacy else names
+    return node and _names(text, node)
 
 
 def arrindex(call: Call, arguments: list[bytes]) -> Reply:
@@ -191,24 +221,28 @@ def arrindex(call: Call, arguments: list[bytes]) -> Reply:
 
 def _as_resp(text: Text, node: Node) -> Reply:
     text.budget.spend(10)
-    text.budget.hold(NODE_BYTES)
     kind = text.data[node[0]]
-    if kind not in (OBJECT, ARRAY):
-        value = decode(text, node)
-        if isinstance(value, bool):
-            return Status(source_of(text, node))
-        return value.encode() if isinstance(value, str) else value
-    parts: list[Reply] = [Status([kind])]
+    if kind in (OBJECT, ARRAY):
+        return Items(1 + text.count(node) * (2 if kind == OBJECT else 1), _resp_parts(text, node, kind))
+    value = decode(text, node)
+    return Status(source_of(text, node)) if isinstance(value, bool) else value
+
+
+def _resp_parts(text: Text, node: Node, kind: int) -> Iterator[Reply]:
+    yield Status([kind])
     for item in text.items(node):
-        parts += [name_of(text, item), _as_resp(text, item)] if kind == OBJECT else [_as_resp(text, item)]
-    return parts
+        if kind == OBJECT:
+            yield name_of(text, item)
+        yield _as_resp(text, item)
 
 
 def _first_or_all(text: Text, path: Path, read: Callable[[Text, Node], Reply]) -> Reply:
     nodes = select(text, path.steps)
-    if path.is_legacy and not nodes:
+    if not path.is_legacy:
+        return Items(len(nodes), (read(text, node) for node in nodes))
+    if nodes.first is None:
         raise no_match(path)
-    return read(text, nodes[0]) if path.is_legacy else [read(text, node) for node in nodes]
+    return read(text, nodes.first)
 
 
 def resp(call: Call, arguments: list[bytes]) -> Reply:

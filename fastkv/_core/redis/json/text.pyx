@@ -5,44 +5,90 @@ is trusted to be valid, but no other text makes this module read outside of it.
 """
 
 cimport cython
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint8_t
-from libc.string cimport memchr, memcmp
+from libc.string cimport memchr, memcmp, memcpy
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.limits cimport Limit
-from fastkv._core.redis.staging.workspace cimport Pages
+from fastkv._core.redis.staging.workspace cimport Workspace
+
+cdef enum:
+    WORK_PER_S = 10_000_000
+
+cdef struct Node:
+    Py_ssize_t start
+    Py_ssize_t end
+    Py_ssize_t item_start
 
 
 @cython.final
 cdef class Budget:
     """The time and the memory of one command. Its methods raise Abort at the request's limits."""
 
-    def __init__(self, Pages pages not None):
-        self.pages = pages
+    def __init__(self, Workspace workspace not None):
+        self.workspace = workspace
 
     cpdef int spend(self, Py_ssize_t work) except -1:
         """Count work, in units of about 100 ns. Other requests and heartbeats may run meanwhile."""
-        return self.pages.spend(work)
+        return self.workspace.spend(work)
 
     cpdef int hold(self, int64_t nbytes) except -1:
         """Count memory until the command ends, or until the caller resets `held_bytes`."""
         self.held_bytes += nbytes
-        self.pages.check(Limit.REQUEST_MEMORY, self.held_bytes)
-        return self.pages.spend(1 + nbytes // 256)
+        self.workspace.check(Limit.REQUEST_MEMORY, self.held_bytes)
+        return self.workspace.spend(1 + nbytes // COPIED_BYTES_PER_WORK)
+
+    def count_wait(self, double seconds):
+        """Count the time for which the command has waited for another thread as its own CPU time."""
+        self.workspace.began_cpu_s -= seconds
+        self.workspace.spend(<Py_ssize_t>(seconds * <double>WORK_PER_S))
+
+    cdef bytes copy(self, const uint8_t* data, Py_ssize_t nbytes):
+        """Return a copy of memory that stays valid while the command pauses."""
+        cdef bytes copied = PyBytes_FromStringAndSize(NULL, nbytes)
+        cdef Py_ssize_t step, at = 0
+        while at < nbytes:
+            step = min(nbytes - at, <Py_ssize_t>COPY_BYTES)
+            memcpy(<char*>copied + at, data + at, step)
+            self.spend(step // COPIED_BYTES_PER_WORK)
+            at += step
+        return copied
 
 
-cdef inline Py_ssize_t string_end(const uint8_t* data, Py_ssize_t at, Py_ssize_t end) noexcept:
-    """Return the position after the string that starts at `at`."""
-    cdef const uint8_t* quote
-    cdef Py_ssize_t before
-    while True:
-        quote = <const uint8_t*>memchr(data + at + 1, c'"', end - at - 1)
-        if quote == NULL:
-            return end
-        at = before = quote - data
-        while data[before - 1] == c"\\":
-            before -= 1
-        if (at - before) % 2 == 0:
-            return at + 1
+@cython.final
+cdef class Nodes:
+    """A list of nodes that counts towards the command's limits. Any loop over it can pause."""
+
+    cdef Budget budget
+    cdef WriteBuffer nodes
+
+    def __init__(self, Budget budget not None):
+        self.budget, self.nodes = budget, WriteBuffer()
+
+    def __len__(self):
+        return self.nodes.length // sizeof(Node)
+
+    def __iter__(self):
+        cdef Py_ssize_t index
+        for index in range(len(self)):
+            self.budget.spend(5)
+            yield self.at(index)
+
+    @property
+    def first(self):
+        """The first node, or None."""
+        return self.at(0) if self.nodes.length else None
+
+    cdef tuple at(self, Py_ssize_t index):
+        cdef Node node = (<const Node*>self.nodes.data)[index]
+        return node.start, node.end, node.item_start
+
+    def append(self, tuple node not None):
+        """Add a node."""
+        cdef Node added = Node(node[0], node[1], node[2])
+        self.budget.hold(NODE_BYTES)
+        self.nodes.put(<const uint8_t*>&added, sizeof(Node))
 
 
 @cython.final
@@ -53,6 +99,22 @@ cdef class Text:
         self.data, self.budget, self.root = data, budget, (0, len(data), 0)
         budget.hold(len(data))
 
+    cdef Py_ssize_t string_end(self, Py_ssize_t at) except -1:
+        """Return the position after the string that starts at `at`."""
+        cdef const uint8_t* data = self.data
+        cdef const uint8_t* quote
+        cdef Py_ssize_t before, end = len(self.data)
+        while True:
+            quote = <const uint8_t*>memchr(data + at + 1, c'"', end - at - 1)
+            if quote == NULL:
+                return end
+            at = before = quote - data
+            while data[before - 1] == c"\\":
+                before -= 1
+            if (at - before) % 2 == 0:
+                return at + 1
+            self.budget.spend(1)
+
     cdef Py_ssize_t end_of(self, Py_ssize_t at) except -1:
         """Return the position after the value or name that starts at `at`."""
         cdef const uint8_t* data = self.data
@@ -61,7 +123,7 @@ cdef class Text:
         while at < end:
             byte = data[at]
             if byte == c'"':
-                at = string_end(data, at, end)
+                at = self.string_end(at)
                 continue
             if byte == c"[" or byte == c"{":
                 depth += 1

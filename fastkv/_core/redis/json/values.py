@@ -1,11 +1,14 @@
 """Reads, compares, merges and formats the values in normalized text."""
 
-from collections.abc import Iterable
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import orjson
 
-from fastkv._core.redis.json.text import Text
+from fastkv._core.json_bounds import string_part_end
+from fastkv._core.redis.json.fields import Fields
+from fastkv._core.redis.json.output import Output
+from fastkv._core.redis.json.text import NODE_BYTES, Text
 
 Node = tuple[int, int, int]
 Splice = tuple[int, int, bytes]
@@ -14,8 +17,6 @@ Splice = tuple[int, int, bytes]
 OBJECT, ARRAY, STRING, NULL = b'{["n'
 NUMBERS, BOOLEANS = b"-0123456789", b"tf"
 """A value's first byte shows its type."""
-NODE_BYTES = 160
-"""The memory of a node, or of another small object in a list."""
 _TYPE_NAMES = {OBJECT: b"object", ARRAY: b"array", STRING: b"string", NULL: b"null"}
 _TYPE_NAMES |= dict.fromkeys(BOOLEANS, b"boolean")
 
@@ -27,15 +28,30 @@ def source_of(text: Text, node: Node) -> bytes:
 
 
 def decode(text: Text, node: Node) -> Any:
-    """Return a string, a number, a boolean or None."""
-    text.budget.hold(8 * (node[1] - node[0]))
-    return orjson.loads(text.data[node[0] : node[1]])
+    """Return a string in UTF-8, a number, a boolean or None."""
+    data, at, end = text.data, node[0] + 1, node[1] - 1
+    if data[node[0]] != STRING:
+        text.budget.spend(2)
+        return orjson.loads(data[node[0] : node[1]])
+    if data.find(b"\\", at, end) < 0:
+        return source_of(text, (at, end, at))
+    out = Output(text.budget)
+    while at < end:
+        start, at = at, string_part_end(data, at)
+        text.budget.spend(8 + (at - start) // 16)
+        out.write(orjson.loads(b'"%b"' % data[start:at]).encode())
+    return out.take()
+
+
+def encode(scalar: object) -> bytes:
+    """Return the text of a string or a number. It is a copy, because each result of orjson occupies at least 4 KiB."""
+    return bytes(memoryview(orjson.dumps(scalar)))
 
 
 def name_of(text: Text, field: Node) -> bytes:
     """Return a field's name in UTF-8."""
-    text.budget.hold(NODE_BYTES)
-    return str.encode(decode(text, (field[2], field[0] - 1, 0)))
+    name: bytes = decode(text, (field[2], field[0] - 1, 0))
+    return name
 
 
 def type_name(text: Text, node: Node) -> bytes:
@@ -53,30 +69,13 @@ def are_equal(text: Text, node: Node, other_text: Text, other: Node) -> bool:
         return True
     if kind not in (OBJECT, ARRAY) or text.count(node) != other_text.count(other):
         return False
+    held_bytes, fields = text.budget.held_bytes, Fields(other_text, other) if kind == OBJECT else None
+    text.budget.held_bytes = held_bytes     # JSON.ARRINDEX makes one for each element
     for item, paired in zip(text.items(node), other_text.items(other), strict=True):
-        twin = paired if kind == ARRAY else other_text.field(other, text.data[item[2] : item[0] - 1])
+        twin = paired if fields is None else fields.pop(text, item)
         if twin is None or not are_equal(text, item, other_text, twin):
             return False
     return True
-
-
-def splice(text: Text, splices: Iterable[Splice]) -> bytes:
-    """Return the text with these changes, except those within a span that is replaced.
-
-    To remove a field or an element, replace it and its comma, if one follows, with nothing.
-    """
-    data, out, at = text.data, bytearray(), 0
-    text.budget.hold(2 * len(data))
-    for start, end, new in sorted(splices, key=lambda each: (each[0], -each[1])):
-        if start >= at:
-            text.budget.hold(2 * len(new))
-            out += data[at:start]
-            out += new
-            at = end
-            if not new and data[end : end + 1] in (b"]", b"}") and out.endswith(b","):
-                del out[-1]
-    out += data[at:]
-    return bytes(out)
 
 
 def removal(text: Text, node: Node) -> Splice:
@@ -84,22 +83,35 @@ def removal(text: Text, node: Node) -> Splice:
     return node[2], node[1] + text.data.startswith(b",", node[1]), b""
 
 
-def merge(text: Text, node: Node | None, patch: Text, change: Node) -> bytes:
-    """Return a value, which may be missing, after a merge patch (RFC 7396)."""
+def merge(text: Text, node: Node | None, patch: Text, change: Node, out: Output) -> None:
+    """Append a value, which may be missing, as it is after a merge patch (RFC 7396)."""
     if patch.data[change[0]] != OBJECT:
-        return source_of(patch, change)
-    fields: dict[bytes, Node | bytes] = {}
+        out.copy(patch.data, change[0], change[1])
+        return
+    separator = b""
+    out.write(b"{")
+    for old, new in _pair_fields(text, node, patch, change):
+        text.budget.spend(8)
+        if new and patch.data[new[0]] == NULL:
+            continue
+        out.write(separator)
+        separator = b","
+        if new:
+            out.copy(patch.data, new[2], new[0])
+            merge(text, old, patch, new, out)
+        elif old:
+            out.copy(text.data, old[2], old[1])
+    out.write(b"}")
+
+
+def _pair_fields(text: Text, node: Node | None, patch: Text, change: Node) -> Iterator[tuple[Node | None, Node | None]]:
+    """Yield each old field with the patch's field of that name, and then the patch's other fields."""
+    changes = Fields(patch, change)
     for field in text.items(node) if node and text.data[node[0]] == OBJECT else ():
-        fields[source_of(text, (field[2], field[0], 0))] = field
+        yield field, changes.pop(text, field)
     for field in patch.items(change):
-        name = source_of(patch, (field[2], field[0], 0))
-        if patch.data[field[0]] == NULL:
-            fields.pop(name, None)
-        else:
-            old = fields.get(name)
-            fields[name] = merge(text, old if isinstance(old, tuple) else None, patch, field)
-    merged = (name + (each if isinstance(each, bytes) else source_of(text, each)) for name, each in fields.items())
-    return b"{%b}" % b",".join(merged)
+        if changes.pop(patch, field):
+            yield None, field
 
 
 class Layout(NamedTuple):
@@ -110,19 +122,21 @@ class Layout(NamedTuple):
     space: bytes = b""
 
 
-def format_value(text: Text, node: Node, layout: Layout, out: bytearray, level: int = 0) -> None:
+def format_value(text: Text, node: Node, layout: Layout, out: Output, level: int = 0) -> None:
     """Append a value with line breaks and indentation."""
     (start, end, _), data = node, text.data
     if data[start] not in (OBJECT, ARRAY) or end - start == 2:
-        text.budget.hold(2 * (end - start))
-        out += data[start:end]
+        out.copy(data, start, end)
         return
-    line_bytes = len(layout.newline) + (level + 1) * len(layout.indent) + len(layout.space)
     for item in text.items(node):
         text.budget.spend(10)
-        text.budget.hold(4 * (1 + line_bytes + item[0] - item[2]))
-        out += data[item[2] - 1 : item[2]] + layout.newline + layout.indent * (level + 1)
+        out.copy(data, item[2] - 1, item[2])
+        out.write(layout.newline)
+        out.write(layout.indent, level + 1)
         if data[start] == OBJECT:
-            out += data[item[2] : item[0]] + layout.space
+            out.copy(data, item[2], item[0])
+            out.write(layout.space)
         format_value(text, item, layout, out, level + 1)
-    out += layout.newline + layout.indent * level + data[end - 1 : end]
+    out.write(layout.newline)
+    out.write(layout.indent, level)
+    out.copy(data, end - 1, end)

@@ -15,11 +15,12 @@ from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.json import values
 from fastkv._core.redis.json.call import OK, Call, Reply, no_match, path_at, require, wrong_type
 from fastkv._core.redis.json.normalize import TOO_DEEP, normalize
+from fastkv._core.redis.json.output import Output, Splices
 from fastkv._core.redis.json.path_syntax import Indexes, Names, Path
 from fastkv._core.redis.json.paths import select
 from fastkv._core.redis.json.reads import string_length
-from fastkv._core.redis.json.text import MAX_DEPTH, Text
-from fastkv._core.redis.json.values import ARRAY, BOOLEANS, NODE_BYTES, NUMBERS, OBJECT, STRING, Node, Splice
+from fastkv._core.redis.json.text import MAX_DEPTH, NODE_BYTES, Text
+from fastkv._core.redis.json.values import ARRAY, BOOLEANS, NUMBERS, OBJECT, STRING, Node, Splice
 
 Edit = Callable[[Text, Node], tuple[Reply, list[Splice]]]
 """Returns the result for one value, and its changes."""
@@ -28,9 +29,9 @@ NOT_AT_ROOT = b"ERR new objects must be created at the root"
 NOT_AN_ARRAY = b"not an array"
 
 
-def _store(call: Call, key: bytes, text: Text, splices: list[Splice]) -> None:
-    data = values.splice(text, splices)
-    if any(b"[" in new or b"{" in new for _, _, new in splices) and Text(data, call.budget).depth() > MAX_DEPTH:
+def _store(call: Call, key: bytes, splices: Splices) -> None:
+    data = splices.apply()
+    if splices.may_nest and Text(data, call.budget).depth() > MAX_DEPTH:
         raise ReplyError(TOO_DEEP)
     call.write(key, data)
 
@@ -38,16 +39,17 @@ def _store(call: Call, key: bytes, text: Text, splices: list[Splice]) -> None:
 # -- whole values ------------------------------------------------------------------------------------------------------
 
 
-def _additions(text: Text, path: Path, value: bytes) -> list[Splice]:
-    """Return the splice that adds a missing field, if its object exists."""
+def _add_field(text: Text, path: Path, value: bytes, splices: Splices) -> None:
+    """Add a missing field, if its object exists."""
     if not all(isinstance(step, Names | Indexes) and len(step[0]) == 1 for step in path.steps):
         raise ReplyError(b"Err wrong static path")
     if select(text, path.steps):
-        return []
+        return
     if not isinstance(last := path.steps[-1], Names):
         raise ReplyError(b"ERR array index out of range")
-    objects = [node for node in select(text, path.steps[:-1]) if text.data[node[0]] == OBJECT]
-    return [(end - 1, end - 1, b"," * (end - start > 2) + last.names[0] + b":" + value) for start, end, _ in objects]
+    for start, end, _ in select(text, path.steps[:-1]):
+        if text.data[start] == OBJECT:
+            splices.add(end - 1, end - 1, b"," * (end - start > 2) + last.names[0] + b":" + value)
 
 
 def _set(call: Call, key: bytes, path: Path, value: bytes, condition: bytes = b"", *, merges: bool = False) -> Reply:
@@ -60,21 +62,22 @@ def _set(call: Call, key: bytes, path: Path, value: bytes, condition: bytes = b"
             raise ReplyError(NOT_AT_ROOT)
         call.write(key, value)
         return OK
-    nodes = [] if condition == b"nx" else select(text, path.steps)
-    if nodes and merges:
-        patch = Text(value, call.budget)
-        splices = [(node[0], node[1], values.merge(text, node, patch, patch.root)) for node in nodes]
-    elif nodes:
-        splices = [(start, end, value) for start, end, _ in nodes]
-    elif condition == b"xx" or not (splices := _additions(text, path, value)):
+    splices, patch, out = Splices(text), Text(value, call.budget) if merges else None, Output(call.budget)
+    for node in () if condition == b"nx" else select(text, path.steps):
+        if patch:
+            values.merge(text, node, patch, patch.root, out)
+        splices.add(node[0], node[1], out.take() if patch else value)
+    if not splices and condition != b"xx":
+        _add_field(text, path, value, splices)
+    if not splices:
         return None
-    _store(call, key, text, splices)
+    _store(call, key, splices)
     return OK
 
 
 def set_value(call: Call, arguments: list[bytes]) -> Reply:
     """Execute JSON.SET."""
-    condition = b" ".join(arguments[3:]).lower()
+    condition = b" ".join(arguments[3:5]).lower()
     if condition not in (b"", b"nx", b"xx"):
         raise ReplyError(SYNTAX)
     return _set(call, arguments[0], path_at(call, arguments, 1), normalize(arguments[2], call.budget), condition)
@@ -103,28 +106,31 @@ def delete(call: Call, arguments: list[bytes]) -> Reply:
     path, text = path_at(call, arguments, 1), call.read(arguments[0])
     if text is None:
         return 0
-    outermost: list[Node] = []
-    for node in sorted(select(text, path.steps)):
-        if not outermost or node[0] >= outermost[-1][1]:
-            outermost.append(node)
-    if outermost:
-        data = values.splice(text, [values.removal(text, node) for node in outermost])
+    splices = Splices(text)
+    for node in select(text, path.steps):
+        splices.add(*values.removal(text, node))
+    if splices:
+        data = splices.apply()
         call.write(arguments[0], None if data in (b"", b"{}", b"[]") else data)
-    return len(outermost)
+    return splices.applied
 
 
 def clear(call: Call, arguments: list[bytes]) -> Reply:
     """Execute JSON.CLEAR."""
-    path, text, splices = path_at(call, arguments, 1), require(call, arguments[0]), []
-    for node in set(select(text, path.steps)):
+    path, text = path_at(call, arguments, 1), require(call, arguments[0])
+    splices = Splices(text)
+    seen: set[int] = set()
+    for node in select(text, path.steps):
         start, end, _ = node
-        call.budget.hold(NODE_BYTES)
+        if start in seen:
+            continue
+        seen.add(start)
         if text.data[start] in (OBJECT, ARRAY) and end - start > 2:
-            splices.append((start + 1, end - 1, b""))
+            splices.add(start + 1, end - 1, b"")
         elif text.data[start] in NUMBERS and values.decode(text, node):
-            splices.append((start, end, b"0"))
+            splices.add(start, end, b"0")
     if splices:
-        _store(call, arguments[0], text, splices)
+        _store(call, arguments[0], splices)
     return len(splices)
 
 
@@ -135,19 +141,20 @@ def _edit(
     call: Call, key: bytes, path: Path, kinds: Container[int], edit: Edit, otherwise: bytes, *, as_given: bool = False
 ) -> Reply:
     """Edit each match of these kinds once, and return the reply. Without `otherwise`, it is always a list."""
-    text, splices = require(call, key), []
-    results: dict[Node, Reply] = {}
-    nodes = select(text, path.steps)
+    text = require(call, key)
+    nodes, splices = select(text, path.steps), Splices(text)
+    results: dict[int, Reply] = {}
     for node in nodes:
-        if text.data[node[0]] in kinds and node not in results:
+        if text.data[node[0]] in kinds and node[0] not in results:
             call.budget.spend(20)
-            results[node], changes = edit(text, node)
-            call.budget.hold(3 * NODE_BYTES + sum(len(new) for _, _, new in changes))
-            splices += changes
+            results[node[0]], changes = edit(text, node)
+            for start, end, new in changes:
+                call.budget.hold(NODE_BYTES + len(new))
+                splices.add(start, end, new)
     if splices:
-        _store(call, key, text, splices)
+        _store(call, key, splices)
     if not (path.is_legacy and otherwise):
-        return [results.get(node) for node in nodes]
+        return [results.get(node[0]) for node in nodes]
     if not results:
         raise no_match(path, otherwise, as_given=as_given)
     return results.popitem()[1]
@@ -165,7 +172,7 @@ def _compute(call: Call, arguments: list[bytes], operation: Callable[[Any, Any],
             raise ReplyError(b"ERR numeric overflow")
         if not math.isfinite(result):
             raise ReplyError(b"ERR result is not a number")
-        return result, [(node[0], node[1], orjson.dumps(result))]
+        return result, [(node[0], node[1], values.encode(result))]
 
     otherwise = b"" if call.protocol == 3 else b"does not contains a number"
     reply = _edit(call, arguments[0], path, NUMBERS, edit, otherwise)
@@ -208,7 +215,11 @@ def strappend(call: Call, arguments: list[bytes]) -> Reply:
 
 
 def _insert(call: Call, arguments: list[bytes], index: int | None, items: list[bytes]) -> Reply:
-    path, joined = path_at(call, arguments, 1), b",".join([normalize(item, call.budget) for item in items])
+    path, out = path_at(call, arguments, 1), Output(call.budget)
+    for number, item in enumerate(items):
+        out.write(b"," if number else b"")
+        out.write(normalize(item, call.budget))
+    joined = out.take()
 
     def edit(text: Text, array: Node) -> tuple[int, list[Splice]]:
         count = text.count(array)

@@ -18,6 +18,7 @@ from fastkv._core.redis.leader.eviction cimport Evictor
 from fastkv._core.redis.leader.field_expiry cimport FieldExpiry
 from fastkv._core.redis.leader.garbage cimport GarbageCollector
 from fastkv._core.redis.leader.overlay cimport Overlay
+from fastkv._core.redis.read_ahead cimport MAX_COMMANDS, ReadAhead
 from fastkv._core.redis.encoding.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
 from fastkv._core.redis.encoding.slices cimport borrow
 from fastkv._core.redis.staging.workspace cimport DELETE_EXPIRED, NO_ENTRIES, Value, Workspace
@@ -26,6 +27,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 
 from collections import deque
+from itertools import islice
 
 from fastkv._core.internal_key import split_key
 from fastkv._core.redis.errors import NeedsDrain
@@ -84,6 +86,7 @@ cdef class Executor:
     cdef GarbageCollector collector
     cdef Evictor evictor
     cdef FieldExpiry field_expiry
+    cdef ReadAhead read_ahead
     cdef object queue
     cdef dict blocked               # the jobs that wait, in order
     cdef list ended                 # (job, its keys that are still in the index)
@@ -107,6 +110,7 @@ cdef class Executor:
         self.slice_bytes, self.evictor = slice_bytes, Evictor(engine.context, engine.limiter)
         self.overlay = Overlay(engine.workspace, engine.limiter)
         self.field_expiry = FieldExpiry(engine.context, self.collector)
+        self.read_ahead = ReadAhead(engine)
         self.workspace.ready, self.workspace.awaited = [], {}
         engine.copies.reset()
 
@@ -247,9 +251,19 @@ cdef class Executor:
             self.field_expiry.expire(ENTRY_WORK)
         except WouldBlock as cold:
             self.workspace.table.fetch_queue.append(cold.args[0])
+            self.queue_reads()
         except (NeedsDrain, TooLong):
             self.overlay.needs_drain = True
         return 0
+
+    cdef int queue_reads(self) except -1:
+        """Let the queued jobs share the fetch. With one each, every job would also get its own entry and sync."""
+        cdef WriteBuffer positions = WriteBuffer()
+        cdef Py_ssize_t count = min(len(self.queue), <Py_ssize_t>MAX_COMMANDS)
+        cdef Job job
+        for job in islice(self.queue, count):
+            positions.put(<const uint8_t*>&job.position, sizeof(Position))
+        return self.read_ahead.queue_reads(<const Position*>positions.data, count) if count else 0
 
     cdef object take_entry(self):
         cdef WriteBuffer effects = self.workspace.finish_entry(), outcomes = self.engine.reply
@@ -296,7 +310,7 @@ cdef class Executor:
         try:
             while not job.finished:
                 if not (job.position.index - first) % PREFETCH_BATCH:
-                    self.engine.read_ahead(job.position, PREFETCH_BATCH, False)
+                    self.engine.prefetch(job.position)
                 self.workspace.table.may_restart = self.may_restart
                 if not self.engine.execute(&job.position):
                     blocked = job.position.index == first and self.block(job)

@@ -10,13 +10,15 @@ a marker is deleted only after a scan has found no more pages, so a new leader s
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint64_t
 
+from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.redis.staging.changes cimport DELETED, new_change
 from fastkv._core.redis.encoding.slices cimport borrow, empty
 from fastkv._core.redis.staging.workspace cimport Workspace
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, PRIVATE_PREFIX_BYTES, last_page, load_big_endian, page_key
 
-from fastkv._core.state.views.read_view import decode_items
+from fastkv._core.state.store.store_lookup import Span
+from fastkv._core.state.views.range_view import keys_in, read_now
 
 cdef enum:
     PAGES_PER_ENTRY = 512
@@ -90,11 +92,15 @@ cdef class GarbageCollector:
         """Return the first internal keys of a range of the private key space."""
         cdef Keyspace table = self.workspace.table
         cdef bint blocking = table.blocking
+        cdef list keys = []
         table.blocking = self.waited        # a range that was fetched is read even if it still appears cold
         self.waited = True
         try:
-            items = table.scan_now(start, end, limit, 0, False, True)[0]
+            while start < end and len(keys) < limit:
+                span = Span(start, end, False, limit, PY_SSIZE_T_MAX, RECORD_HEADER_BYTES)
+                chunk, _, start = read_now(table, span, limit - len(keys))
+                keys += keys_in(chunk)
         finally:
             table.blocking = blocking
         self.waited = False
-        return [b"\xff\xff" + key for key, _ in decode_items(items)]
+        return keys

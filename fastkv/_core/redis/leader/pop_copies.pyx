@@ -209,6 +209,8 @@ cdef class PopCopies:
         self.ticket_position = load_u64(ticket + 8) % TICKETS_PER_GROUP
         if has_position(self.refused, self.ticket_position):
             raise Abort(b"ERR the node has stopped waiting for this command", Status.INVALID_REQUEST)
+        if self.group_record.length >= TICKETS_PER_GROUP * SHORT_BYTES:
+            raise Abort(b"ERR a node has used the ticket of a pop twice", Status.INVALID_REQUEST)
         self.context.popped, self.context.has_script_pops = self.popped, False
         self.context.request_work = self.workspace.work
         return 0

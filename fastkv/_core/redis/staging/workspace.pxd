@@ -54,6 +54,8 @@ cdef class Pages:
     cpdef bytes read(self, bytes key)
     # The same without a copy. It is valid until the next call of any method, and has no address if it is missing.
     cdef int lookup(self, Key key, Key* data) except -1
+    # Return the length of that result, without verifying all of it.
+    cdef Py_ssize_t length_of(self, Key key) except -1
     # Write a private record, or delete it for None.
     cdef int write(self, bytes key, bytes data) except -1
     # The same for a record in two parts. It is deleted if `head` has no address. `is_new` saves the search for a

@@ -112,6 +112,11 @@ cdef class Pages:
         data[0] = nothing() if self.borrowed is None else borrow(self.borrowed)
         return 0
 
+    cdef Py_ssize_t length_of(self, Key key) except -1:
+        cdef Key data
+        self.lookup(key, &data)
+        return data.nbytes
+
     cdef int write(self, bytes key, bytes data) except -1:
         return self.store(borrow(key), nothing() if data is None else borrow(data), empty(), False)
 
@@ -230,6 +235,14 @@ cdef class Workspace(Pages):
         else:
             data[0] = nothing()
         return 0
+
+    cdef Py_ssize_t length_of(self, Key key) except -1:
+        cdef Key record
+        if self.changes.find(key) != NULL:
+            return Pages.length_of(self, key)
+        if not self.table.locate(key.at, key.nbytes, &record.at, &record.nbytes):
+            return 0
+        return record_value(record.at, record.nbytes).nbytes
 
     cdef Key value_before(self, const Change* change, uint8_t* key_type) except *:
         cdef Key record

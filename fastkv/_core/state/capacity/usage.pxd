@@ -22,6 +22,7 @@ cdef packed struct PagedCollection:
     int64_t nbytes
     uint16_t account                # to which they count: that of the collection's key, or GARBAGE
     uint8_t heads                   # 2 while RENAME has written the new key but not yet deleted the old one
+    uint8_t is_changed              # since the last `take_changes`, until which the cell is not freed
 
 
 @cython.final

@@ -1,9 +1,17 @@
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import final
+
+from fastkv._core.buffer import WriteBuffer
+
+FIRST_USAGE_KEY: bytes
+
+def usage_entries(changes: WriteBuffer) -> Iterator[tuple[bytes, int]]: ...
 
 @final
 class Usage:
     def add_records(self, items: Iterable[tuple[bytes, bytes]]) -> None: ...
+    def take_changes(self) -> WriteBuffer: ...
+    def load(self, entries: Iterable[tuple[bytes, int]]) -> None: ...
     @property
     def live_bytes(self) -> int: ...
     @property

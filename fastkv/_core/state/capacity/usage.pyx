@@ -1,30 +1,71 @@
 """Counts the *live bytes* of each database: its keys, their records, and the pages of its collections.
 
-The counts are not stored. A node derives them from the store when it starts, and updates them with each change. Quotas
-are checked against them when an entry is applied, so their definition is part of the protocol (docs/adr/0071).
+The counts follow from the records, and a node updates them with each change. Quotas are checked against them when an
+entry is applied, so their definition is part of the protocol (docs/adr/0071).
 
 A page names only its collection, so a table has the size and the database of each collection with pages. The pages of
 a collection without a key are *garbage*.
+
+The store's summary has them as (key, number) *entries*. A key is FIRST_USAGE_KEY, a letter and a big-endian u64:
+
+| Key | Number |
+|---|---|
+| `a`, an account | its bytes |
+| `c`, a collection's ID | `u46 bytes of its pages, u10 account, u8 heads`, from the highest bits on |
 """
 
 cimport cython
 from libc.stdint cimport int64_t, uint16_t, uint64_t, uint8_t
-from libc.stdlib cimport calloc, free
+from libc.stdlib cimport calloc, free, qsort
+from libc.string cimport memcmp
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport PRIVATE_DB, RECORD_HEADER_BYTES
+from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.internal_key cimport Key, db_of, to_user
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport record_lease, record_type
 from fastkv._core.state.memory.prefetch cimport prefetch
-from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, collection_id, is_private, load_big_endian
+from fastkv._core.state.pages cimport (
+    PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, collection_id, is_private, load_big_endian, store_big_endian,
+)
 
 cdef enum:
     GARBAGE = <int>PRIVATE_DB * <int>LIFETIMES
     FIRST_CELLS = 64
+    ACCOUNTS = 256 * <int>LIFETIMES
+    ACCOUNT_SHIFT = 8
+    BYTES_SHIFT = 18
+    NAME_BYTES = 9                  # of an entry's key, after FIRST_USAGE_KEY
+    CHANGE_BYTES = NAME_BYTES + 8
+
+FIRST_USAGE_KEY = b"\xff\xff"
+"""The start of the private key space, in which no key expires."""
 
 
 cdef inline size_t home_of(uint64_t collection, size_t mask) noexcept nogil:
     return (collection * 0x9E3779B97F4A7C15ULL >> 32) & mask
+
+
+cdef int add_change(WriteBuffer out, uint8_t letter, uint64_t name, uint64_t number) except -1:
+    cdef uint8_t* at = out.extend(CHANGE_BYTES)
+    at[0] = letter
+    store_big_endian(at + 1, name)
+    store_u64(at + NAME_BYTES, number)
+    return 0
+
+
+cdef int compare_changes(const void* a, const void* b) noexcept nogil:
+    return memcmp(a, b, NAME_BYTES)
+
+
+def usage_entries(WriteBuffer changes not None):
+    """Yield the entries of a result of `take_changes`, in order. The number 0 deletes one. Any thread may call this."""
+    cdef Py_ssize_t at
+    with nogil:
+        qsort(changes.data, changes.length // CHANGE_BYTES, CHANGE_BYTES, compare_changes)
+    for at in range(0, changes.length, CHANGE_BYTES):
+        yield FIRST_USAGE_KEY + changes.data[at:at + NAME_BYTES], load_u64(changes.data + at + NAME_BYTES)
 
 
 @cython.final
@@ -56,8 +97,7 @@ cdef class Usage:
             if cell == NULL:
                 return False
             cell.nbytes += change
-            account = cell.account
-            self.remove_if_unused(cell)
+            account, cell.is_changed = cell.account, True
         else:
             lease = record_lease(record)
             account = db * LIFETIMES + (EXPIRING if lease & TTL_FLAG else LEASED if lease else PERSISTENT)
@@ -70,12 +110,11 @@ cdef class Usage:
         cell = self.find_or_add(collection)
         if cell == NULL:
             return False
-        cell.heads = <uint8_t>(cell.heads + sign)
+        cell.heads, cell.is_changed = <uint8_t>(cell.heads + sign), True
         if sign > 0 or not cell.heads:
             self.accounts[cell.account] -= cell.nbytes
             cell.account = account if sign > 0 else <uint16_t>GARBAGE
             self.accounts[cell.account] += cell.nbytes
-        self.remove_if_unused(cell)
         return True
 
     cdef int add_any(
@@ -142,7 +181,7 @@ cdef class Usage:
                 break
             if ((at - home_of(self.cells[at].id, self.mask)) & self.mask) >= ((at - hole) & self.mask):
                 self.cells[hole], hole = self.cells[at], at
-        self.cells[hole] = PagedCollection(0, 0, 0, 0)
+        self.cells[hole] = PagedCollection(0, 0, 0, 0, False)
 
     # -- Python interface ----------------------------------------------------------------------------------------------
 
@@ -151,6 +190,42 @@ cdef class Usage:
         cdef bytes key, record
         for key, record in items:
             self.add_any(key, len(key), record, len(record), 1)
+
+    def take_changes(self):
+        """Return the accounts, and the collections that have changed since the last call, for `usage_entries`."""
+        cdef WriteBuffer out = WriteBuffer()
+        cdef PagedCollection* cell
+        cdef uint64_t number
+        cdef size_t i
+        for i in range(ACCOUNTS):
+            add_change(out, b"a", i, self.accounts[i])
+        for i in range(self.mask + 1):
+            cell = self.cells + i
+            while cell.is_changed:      # another one may move into a freed cell
+                number = <uint64_t>cell.nbytes << BYTES_SHIFT | cell.account << ACCOUNT_SHIFT | cell.heads
+                add_change(out, b"c", cell.id, number if cell.heads or cell.nbytes else 0)
+                cell.is_changed = False
+                self.remove_if_unused(cell)
+        return out
+
+    def load(self, entries):
+        """Add the entries of a summary to an empty usage. Raises ValueError for an invalid one."""
+        cdef bytes key
+        cdef uint64_t name, number, account
+        cdef PagedCollection* cell
+        for key, number in entries:
+            letter, name = key[2:3], int.from_bytes(key[3:11])
+            account = name if letter == b"a" else (number & (1 << BYTES_SHIFT) - 1) >> ACCOUNT_SHIFT
+            if account >= ACCOUNTS or not (letter == b"a" or letter == b"c" and name):
+                raise ValueError(f"invalid entry {key[:32]!r} in the store's summary")
+            if letter == b"a":
+                self.accounts[account] += number
+                self.all_bytes += number
+                continue
+            cell = self.find_or_add(name)
+            if cell == NULL:
+                raise MemoryError("out of memory allocating the sizes of collections")
+            cell.nbytes, cell.account, cell.heads = number >> BYTES_SHIFT, account, <uint8_t>number
 
     @property
     def live_bytes(self):

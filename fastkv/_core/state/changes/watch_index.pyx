@@ -57,8 +57,8 @@ cdef class WatchGroup:
         if self.notifications:      # these have no records, and a KeyEvent in place of the cause
             notification = event[0]
             notification.cause, notification.record_len, notification.prev_len = key_event(event), 0, 0
-            if notification.cause > LAST_EVENT or not self.notifications >> (
-                    notification.cause if notification.cause < 64 else 0) & 1:
+            if self.causes and (notification.cause > LAST_EVENT or not self.notifications >> (
+                    notification.cause if notification.cause < 64 else 0) & 1):
                 return 0
             event = &notification
         elif event.cause == NOTIFICATION_ONLY or not self.causes & 1 << event.cause:

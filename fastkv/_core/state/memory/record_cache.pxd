@@ -50,6 +50,7 @@ cdef class RecordCache:
     cdef int slab_shift
     cdef size_t slab_count
     cdef size_t max_slabs       # 0 disables the cache
+    cdef size_t allowed_slabs   # how many of them it may allocate for now
     cdef size_t open_slab
     cdef size_t oldest_slab     # the next to be evicted at the limit
     cdef size_t filled          # units used in the open slab
@@ -60,8 +61,11 @@ cdef class RecordCache:
     # Cache a key's record. If the record is too large, only evict the old one.
     cdef int write(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1
     cdef void remove(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    # Write or remove about `limit` keys of a frozen memtable, starting at `position`, and advance `position`.
+    # Write or remove about `limit` keys of a frozen memtable, starting at `position`, and advance `position`. A full
+    # cache takes no new key: one that was only written must not displace those that are read.
     cdef int copy_from_memtable(self, TreePosition* position, Py_ssize_t limit) except -1
+    # Grow only up to this size from now on. The cache never shrinks.
+    cpdef void allow(self, size_t nbytes) noexcept
     # Prefetch keys by hash. See memtable.pxd.
     cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil
 

@@ -55,7 +55,7 @@ cdef class RecordCache:
         self.slab_shift = 0
         while <size_t>1 << self.slab_shift < self.slab_units:
             self.slab_shift += 1
-        self.max_slabs = limit_bytes // slab_bytes
+        self.max_slabs = self.allowed_slabs = limit_bytes // slab_bytes
         self.shards = <Shard*>calloc(1 << SHARD_BITS, sizeof(Shard))
         self.slabs = <uint8_t**>calloc(self.max_slabs, sizeof(uint8_t*))
         self.live_units = <uint32_t*>calloc(self.max_slabs, sizeof(uint32_t))
@@ -71,6 +71,10 @@ cdef class RecordCache:
         free(self.shards)
         free(self.slabs)
         free(self.live_units)
+
+    cpdef void allow(self, size_t nbytes) noexcept:
+        if self.max_slabs:
+            self.allowed_slabs = min(self.max_slabs, max(nbytes // (self.slab_units * UNIT_BYTES), <size_t>MIN_SLABS))
 
     # -- the index ---------------------------------------------------------------------------------------------------
 
@@ -233,7 +237,7 @@ cdef class RecordCache:
                     continue
                 if record.deleted:
                     self.remove(slot_key(slot), slot.key_len)
-                else:
+                elif self.slab_count < self.allowed_slabs or self.cell_of(slot.hash, slot_key(slot), slot.key_len):
                     self.write(slot_key(slot), slot.key_len, record_bytes(record), record.nbytes)
             limit -= count
         return 0
@@ -254,7 +258,7 @@ cdef class RecordCache:
             if self.filled + units <= self.slab_units:
                 return 0
             self.end_slab()
-        if self.slab_count < self.max_slabs:
+        if self.slab_count < self.allowed_slabs:
             if posix_memalign(&made, slab_bytes, slab_bytes):
                 raise MemoryError("out of memory allocating a record cache slab")
             advise_huge_pages(made, slab_bytes)

@@ -23,10 +23,10 @@ import mmap
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEY_BYTES
-from fastkv._core.cursor cimport load_u64
+from fastkv._core.cursor cimport load_u64, store_u32
 from fastkv._core.internal_key cimport ESCAPE, Key, key_bytes, to_short
 from fastkv._core.state.memory.prefetch cimport prefetch as prefetch_line
-from fastkv._core.state.store.page_checksums cimport DATA_TREE, EXTENDED_TREE, Owner, PageChecksums
+from fastkv._core.state.store.page_checksums cimport DATA_TREE, EXTENDED_TREE, NO_TREE, Owner, PageChecksums
 from fastkv._core.state.store.page_format cimport (
     BIG, BRANCH, LEAF, LEVELS, NODE_HEADER, NO_PAGE, PAGE_HEADER, child_of, node_count, node_flags, node_key_bytes,
     node_offset, node_value, node_value_bytes, order_of, overflow_pages, page_kind,
@@ -53,11 +53,18 @@ cdef extern from *:
 
 cdef enum:
     CORRUPT = -1                      # a search result in addition to those of `Search`
+    LONG_KEY = 3                    # another one: the walk for a chunk has reached a link of the trie
     READ_BEYOND = 2                 # records that a scan reads past its span to detect more results
     MINCORE_PAGES = 512                   # kernel pages per `mincore` call
     PARALLEL_READS = 256            # the keys whose pages are requested from the disk together
     MAX_READ_ROUNDS = 8             # each reads one level of the tree
+    SHORT_SPAN_PAGES = 8            # of the tree; only a longer span gains from the pages that a fault reads around
     RESIDENCY_TTL_S = 8                   # how long a resident page is assumed to stay resident
+    RESIDENCY_TTL_PAGES = 1024      # nor once this many pages have been read from the disk, which evict others
+    EPOCHS = 255
+    BLOCK_PAGES = 128               # of a store that fits in memory: one `mincore` call covers this many
+    WARMED_BLOCKS = 32              # a step of warming ends after this many,
+    WARMED_PAGES = 256              # or once it has requested this many pages from the disk
 
 # A store keeps the page size of the machine that created it, so its pages may be larger or smaller than the kernel's.
 cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
@@ -87,7 +94,18 @@ cdef struct Probe:
     Purpose purpose
     Key record                      # the result, if it is FOUND
     PageRun missing                 # the result of FIND_MISSING
+    int steps                       # for FIND_MISSING: the pages and values that the search has reached
+    int loaded_steps                # how many of them an earlier search has loaded
     uint64_t[LEVELS] path           # the pages that the last search has visited
+    uint64_t last_leaf              # for VERIFY_PATH: where the last search in the `data` tree has ended, or 0
+    Py_ssize_t leaves               # those that VERIFY_PATH has verified
+
+
+# A key whose search continues once some pages have been read.
+cdef struct Wait:
+    Py_ssize_t key
+    int steps
+    PageRun pages
 
 
 # The state of a traversal of a Span's pages.
@@ -104,6 +122,7 @@ cdef struct Walk:
     uint8_t now                     # `current_epoch()`, or 0 for a blocking traversal
     bint prefetches                 # whether to only start reading overflow pages
     bint verifies                   # whether the result is used, and not only the pages' residency
+    int visited_pages               # counted only by a fetch, which has neither `now` nor `verifies`
     int node_depth                  # the number of links followed to this node of the trie; -1 in the `data` tree
     Key trie_start                  # the span's bounds without the node's prefix; empty if unbounded
     Key trie_end
@@ -121,13 +140,19 @@ cdef class LmdbSearch(StoreLookup):
     cdef Tree extended
     cdef uint8_t* seen              # per page: the epoch in which it was last resident
     cdef uint64_t seen_pages
+    cdef uint8_t epoch              # from 1 to EPOCHS
+    cdef uint64_t age               # the time and the reads at its start, each in units of its TTL
+    cdef uint64_t requested_pages   # from the disk; threads may lose an update
     cdef uint64_t corrupt_page
+    cdef public bint fits_in_memory
+    cdef uint64_t next_warmed_page
 
     def __cinit__(self):
         self.map = self.seen = NULL
         self.page_bytes = 0
         self.pages = self.seen_pages = 0
         self.data.root = self.extended.root = NO_PAGE
+        self.epoch = 1
 
     def __dealloc__(self):
         free(self.seen)
@@ -170,13 +195,55 @@ cdef class LmdbSearch(StoreLookup):
                 self.walk(span, 0, prefetches=True)
             self.walk(span, 0)
 
+    def warm(self):
+        """Request the next few used pages that are not in memory, and map those before them (docs/adr/0191).
+
+        Call this from the thread of `fetch`. It does not wait for the disk.
+        """
+        cdef uint8_t[BLOCK_PAGES] is_used
+        cdef uint64_t first, count, i
+        cdef Py_ssize_t left = WARMED_PAGES
+        cdef int _
+        for _ in range(WARMED_BLOCKS):
+            first = self.next_warmed_page if self.next_warmed_page < min(self.pages, self.checksums.pages) else 0
+            count = min(<uint64_t>BLOCK_PAGES, min(self.pages, self.checksums.pages) - first)
+            for i in range(count):      # with the GIL, because a checkpoint may move the checksums
+                is_used[i] = self.checksums.owner(first + i) != NO_TREE
+            with nogil:
+                left -= self.warm_block(first, count, is_used)
+            self.next_warmed_page = first + count
+            if left <= 0 or count < BLOCK_PAGES:
+                break
+
+    cdef Py_ssize_t warm_block(self, uint64_t first, uint64_t count, const uint8_t* is_used) noexcept nogil:
+        """Return the number of pages that were requested."""
+        cdef uint8_t[BLOCK_PAGES] resident
+        cdef uint64_t i, run = 0, requested = 0
+        if not self.check_block(first, count, resident):
+            return 0
+        for i in range(count + 1):
+            if i < count and is_used[i] and not resident[i] & 1:
+                run += 1
+                continue
+            if run:
+                madvise(<void*>(self.map + (first + i - run) * self.page_bytes), run * self.page_bytes, MADV_WILLNEED)
+                requested, run = requested + run, 0
+            if i < count and is_used[i]:
+                read_byte(self.map + (first + i) * self.page_bytes)
+        return requested
+
+    cdef inline bint check_block(self, uint64_t first, uint64_t count, uint8_t* resident) noexcept nogil:
+        """Set the lowest bit for each page that is in memory. Return False if that takes more than one call."""
+        return self.page_bytes == KERNEL_PAGE_BYTES and not mincore(
+            <void*>(self.map + first * self.page_bytes), count * self.page_bytes, resident)
+
     def fetch_paths(self, list keys not None):
         """Like `fetch`, but read only what LMDB needs to replace these keys: the first page of a large value."""
         self.visit_keys(keys, FIND_MISSING)
 
     def verify_paths(self, list keys not None):
-        """Verify the pages that lead to these keys, before LMDB follows them. Only the store's writer may call this."""
-        self.visit_keys(keys, VERIFY_PATH)
+        """Verify the pages that lead to these keys, and count the leaves. Only the store's writer may call this."""
+        return self.visit_keys(keys, VERIFY_PATH)
 
     cdef int visit_keys(self, list keys, Purpose purpose) except -1:
         cdef Py_ssize_t i, count = len(keys)
@@ -184,7 +251,7 @@ cdef class LmdbSearch(StoreLookup):
         cdef Py_ssize_t* lengths = <Py_ssize_t*>malloc(count * sizeof(Py_ssize_t) + 1)
         cdef bytes key
         cdef Probe probe
-        probe.purpose = purpose
+        probe.purpose, probe.leaves, probe.last_leaf = purpose, 0, 0
         memset(probe.path, 0, sizeof(probe.path))
         try:
             if at == NULL or lengths == NULL:
@@ -207,35 +274,47 @@ cdef class LmdbSearch(StoreLookup):
         finally:
             free(at)
             free(lengths)
-        return 0
+        return probe.leaves
 
     cdef void read_paths(
         self, const uint8_t** keys, const Py_ssize_t* lengths, Py_ssize_t count, bint with_values
     ) noexcept nogil:
         """Read the missing pages of these keys in parallel. A page fault would read one at a time, and all around it.
         """
-        cdef PageRun[PARALLEL_READS] missing
+        cdef Wait[PARALLEL_READS] waits
         cdef Probe probe
         cdef Py_ssize_t i, waiting
+        cdef Wait wait
         cdef int _
         probe.purpose = FIND_MISSING
+        memset(probe.path, 0, sizeof(probe.path))
+        for i in range(count):
+            waits[i].key, waits[i].steps = i, 0
         for _ in range(MAX_READ_ROUNDS):
             waiting = 0
             for i in range(count):
-                if self.locate(keys[i], lengths[i], &probe) != ON_DISK:
-                    continue
-                missing[waiting] = probe.missing
-                if with_values or self.note_missing(missing[waiting].first, 1, &missing[waiting]):
-                    self.prefetch(missing[waiting].first, missing[waiting].count)
+                wait = waits[i]
+                probe.steps, probe.loaded_steps = 0, wait.steps
+                if self.locate(keys[wait.key], lengths[wait.key], &probe) == ON_DISK and (
+                        with_values or probe.missing.count == 1 or self.lacks_first_page(&probe.missing)):
+                    self.prefetch(probe.missing.first, probe.missing.count)
+                    waits[waiting] = Wait(wait.key, probe.steps, probe.missing)
                     waiting += 1
-            if not waiting:
-                return
-            for i in range(waiting):
-                self.check_pages(missing[i].first, missing[i].count, 0)
+            count = waiting
+            for i in range(count):
+                self.check_pages(waits[i].pages.first, waits[i].pages.count, 0)
 
-    cdef bint note_missing(self, uint64_t page, uint64_t count, PageRun* missing) noexcept nogil:
-        """Return whether any of these pages is not in memory. Only the event loop may use `seen`."""
-        missing[0] = PageRun(page, count)
+    cdef bint lacks_first_page(self, PageRun* run) noexcept nogil:
+        """Shorten a run to its first page, and return whether that is not in memory."""
+        run.count = 1
+        return not is_resident(self.map + run.first * self.page_bytes, self.page_bytes)
+
+    cdef bint note_missing(self, uint64_t page, uint64_t count, Probe* probe, bint is_known=False) noexcept nogil:
+        """Return whether any page of a search's next step is not in memory. Only the event loop may use `seen`."""
+        probe.missing = PageRun(page, count)
+        probe.steps += 1
+        if is_known or probe.steps <= probe.loaded_steps:
+            return False
         return not is_resident(self.map + page * self.page_bytes, count * self.page_bytes)
 
     cdef void touch(self, const uint8_t* key, Py_ssize_t key_len, Probe* probe) noexcept nogil:
@@ -253,39 +332,47 @@ cdef class LmdbSearch(StoreLookup):
 
     def is_warm(self, span):
         """Return whether a `Span` can be read without disk I/O."""
-        return self.walk(span, current_epoch()) != ON_DISK
+        return self.walk(span, self.current_epoch()) != ON_DISK
 
     def read_short_keys(self, span, bint blocking):
         """Return the start of an ascending `Span` as a chunk (see range_view.pyx), and whether that completes it.
 
-        Returns None if the `extended` tree may have keys there. Unless `blocking`, raises WouldBlock for cold pages.
+        Returns None if it may have long keys, or keys in both trees. Unless `blocking`, cold pages raise WouldBlock.
         """
         cdef bytes start, end
         cdef Walk walk
         cdef Key* found
         cdef int result
         bounds = db0_range(span.start, span.end)
-        if bounds is None or self.data.root == NO_PAGE:
+        if not self.pages or bounds is None and max(len(span.start), len(span.end)) > CHUNK_BYTES:
             return None
-        start, end = bounds
+        start, end = bounds or (span.start, span.end)
         walk.start, walk.start_len = <const uint8_t*>PyBytes_AS_STRING(start), len(start)
         walk.end, walk.end_len = <const uint8_t*>PyBytes_AS_STRING(end), len(end)
-        walk.reverse, walk.prefetches, walk.now, walk.node_depth = False, False, 0 if blocking else current_epoch(), -1
+        walk.reverse, walk.prefetches, walk.node_depth = False, False, -1
+        walk.now = 0 if blocking else self.current_epoch()
         walk.left, walk.left_bytes, walk.max_record_bytes = max(1, span.limit), span.limit_bytes, span.max_record_bytes
         walk.verifies = True
         walk.found = found = <Key*>malloc(2 * walk.left * sizeof(Key))
         if found == NULL:
             raise MemoryError(f"out of memory allocating {walk.left} keys")
         try:
-            result = self.visit(&walk, self.data.root, self.data.depth)
+            if (self.extended.root if bounds is None else self.data.root) == NO_PAGE:
+                result = NO_RECORD
+            elif bounds is None:
+                result = self.visit_trie_node(&walk, Key(<const uint8_t*>b"\0", ROOT_BYTES), borrow(start), borrow(end))
+            else:
+                result = self.visit(&walk, self.data.root, self.data.depth)
             if result == ON_DISK:
                 raise WouldBlock(span)
             if result == CORRUPT:
                 self.checksums.fail(self.corrupt_page)
+            if bounds is None:
+                return None if result == LONG_KEY else (pack_short_keys(found, walk.found, True), walk.left > 0)
             end = span.end if walk.left > 0 else internal_key(0, key_bytes((walk.found - 2)[0])) + b"\0"
             if self.may_have_extended_keys(span.start, end):
                 return None
-            return pack_short_keys(found, walk.found), walk.left > 0
+            return pack_short_keys(found, walk.found, False), walk.left > 0
         finally:
             free(found)
 
@@ -294,8 +381,9 @@ cdef class LmdbSearch(StoreLookup):
         cdef int result
         if self.extended.root == NO_PAGE:
             return False
-        walk.reverse, walk.prefetches, walk.now, walk.node_depth = False, False, current_epoch(), -1
+        walk.reverse, walk.prefetches, walk.now, walk.node_depth = False, False, self.current_epoch(), -1
         walk.left, walk.left_bytes, walk.max_record_bytes, walk.found, walk.verifies = 1, 1, 0, NULL, True
+        walk.visited_pages = 0
         result = self.visit_trie_node(&walk, Key(<const uint8_t*>b"\0", ROOT_BYTES), borrow(start), borrow(end))
         return result == ON_DISK or result == CORRUPT or walk.left <= 0
 
@@ -307,7 +395,7 @@ cdef class LmdbSearch(StoreLookup):
         walk.reverse, walk.now, walk.node_depth = span.reverse, now, -1
         walk.left, walk.left_bytes = span.limit + READ_BEYOND, span.limit_bytes
         walk.max_record_bytes, walk.found, walk.prefetches = span.max_record_bytes, NULL, prefetches
-        walk.verifies = False
+        walk.verifies, walk.visited_pages = False, 0
         bounds = db0_range(span.start, span.end)
         if bounds is not None and self.walk_data(walk, bounds[0], bounds[1]) == ON_DISK:
             return ON_DISK
@@ -347,7 +435,8 @@ cdef class LmdbSearch(StoreLookup):
             high[walk.end_len] = 1
             walk.end_len += 1
         found = self.visit(&walk, self.extended.root, self.extended.depth)
-        outer.left, outer.left_bytes = walk.left, walk.left_bytes
+        outer.left, outer.left_bytes, outer.visited_pages = walk.left, walk.left_bytes, walk.visited_pages
+        outer.found = walk.found
         return found
 
     cdef int follow_link(self, Walk* walk, const uint8_t* chunk, const uint8_t* child_id) noexcept nogil:
@@ -365,6 +454,12 @@ cdef class LmdbSearch(StoreLookup):
         cdef const uint8_t* node
         cdef const uint8_t* first = NULL
         cdef Py_ssize_t i, count
+        if not walk.now and not walk.verifies:
+            walk.visited_pages += 1
+            if walk.visited_pages <= SHORT_SPAN_PAGES:
+                self.prefetch(page, 1)
+            else:
+                self.requested_pages += 1
         cdef int found = self.check_pages(page, 1, walk.now)
         if found != FOUND:
             return found
@@ -403,7 +498,7 @@ cdef class LmdbSearch(StoreLookup):
         if walk.node_depth >= 0 and not below and not above and node_key_bytes(node) == node_id_bytes(key) + LINK_BYTES:
             if nbytes != NODE_BYTES or value + NODE_BYTES > leaf + self.page_bytes:
                 return CORRUPT
-            return self.follow_link(walk, key + node_id_bytes(key), value)
+            return LONG_KEY if walk.found != NULL else self.follow_link(walk, key + node_id_bytes(key), value)
         nbytes = min(nbytes, walk.max_record_bytes)
         if nbytes and node_flags(node) & BIG:
             if value + 8 > leaf + self.page_bytes:
@@ -433,6 +528,7 @@ cdef class LmdbSearch(StoreLookup):
         cdef size_t offset = page * self.page_bytes, before = offset % KERNEL_PAGE_BYTES
         if page >= self.pages or count > self.pages - page:
             return CORRUPT
+        self.requested_pages += count
         madvise(<void*>(self.map + offset - before), before + count * self.page_bytes, MADV_WILLNEED)
         return FOUND
 
@@ -497,17 +593,20 @@ cdef class LmdbSearch(StoreLookup):
         cdef const uint8_t* at = NULL
         cdef const uint8_t* node = NULL
         cdef bint equal = False, is_branch, verifies, is_read = probe.purpose in (READ, READ_RESIDENT)
-        cdef int level
-        cdef uint8_t now = current_epoch() if probe.purpose == READ_RESIDENT else 0
+        cdef int level, first_level = 0
+        cdef uint8_t now = self.current_epoch() if probe.purpose == READ_RESIDENT else 0
         if page == NO_PAGE:
             return NO_RECORD
-        for level in range(tree.depth):
+        if probe.purpose == VERIFY_PATH and tree.owner == DATA_TREE and probe.last_leaf and covers(
+                self.map + probe.last_leaf * self.page_bytes, key, key_len):
+            page, first_level = probe.last_leaf, tree.depth - 1
+        for level in range(first_level, tree.depth):
             is_branch = level + 1 < tree.depth
             if page >= self.pages:
                 return self.report_corrupt(page)
             if now and self.seen[page] != now and not self.pages_resident(page, 1, now):
                 return ON_DISK
-            if probe.purpose == FIND_MISSING and self.note_missing(page, 1, &probe.missing):
+            if probe.purpose == FIND_MISSING and self.note_missing(page, 1, probe, probe.path[level] == page):
                 return ON_DISK
             if probe.purpose == LOAD:
                 self.check_pages(page, 1, 0)
@@ -517,6 +616,8 @@ cdef class LmdbSearch(StoreLookup):
             if verifies and not self.checksums.matches(page, at):
                 return self.report_corrupt(page)
             probe.path[level] = page
+            if verifies and not (is_read or is_branch):
+                probe.leaves += 1
             if load_u64(at) != page or page_kind(at) != (BRANCH if is_branch else LEAF):
                 return self.report_corrupt(page)
             node = self.search_page(at, key, key_len, is_branch, &equal)
@@ -524,6 +625,8 @@ cdef class LmdbSearch(StoreLookup):
                 return self.report_corrupt(page)
             if is_branch:
                 page = child_of(node)
+        if tree.owner == DATA_TREE:
+            probe.last_leaf = page
         if is_read and (self.checksums.owner(page) != tree.owner or not (equal or surrounds(at, node, key, key_len))):
             for level in range(tree.depth - 1):
                 if not self.are_intact(probe.path[level], 1):
@@ -544,7 +647,7 @@ cdef class LmdbSearch(StoreLookup):
             return self.report_corrupt(leaf)
         if now and not self.pages_resident(page, count, now):
             return ON_DISK
-        if probe.purpose == FIND_MISSING and self.note_missing(page, count, &probe.missing):
+        if probe.purpose == FIND_MISSING and self.note_missing(page, count, probe):
             return ON_DISK
         count = overflow_pages(min(nbytes, <Py_ssize_t>VERIFIED_BYTES), self.page_bytes)
         if probe.purpose not in (LOAD, FIND_MISSING) and not self.are_intact(page, count):
@@ -563,9 +666,24 @@ cdef class LmdbSearch(StoreLookup):
         self.corrupt_page = page
         return CORRUPT
 
+    cdef uint8_t current_epoch(self) noexcept nogil:
+        """Return the value in `seen` of the pages that are assumed to be resident."""
+        cdef timespec now
+        cdef uint64_t first
+        clock_gettime(CLOCK_MONOTONIC_COARSE, &now)
+        cdef uint64_t age = now.tv_sec // RESIDENCY_TTL_S + self.requested_pages // RESIDENCY_TTL_PAGES
+        if age != self.age and self.seen != NULL:
+            # Each epoch clears its own share of the pages, so none keeps a value until that is used again.
+            first = self.seen_pages * (self.epoch - 1) // EPOCHS
+            memset(self.seen + first, 0, self.seen_pages * self.epoch // EPOCHS - first)
+            self.age, self.epoch = age, self.epoch % EPOCHS + 1
+        return self.epoch
+
     cdef bint pages_resident(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
         """Return whether `count` pages from `page` are in memory, so that reading them will not block."""
         cdef uint64_t chunk
+        if self.fits_in_memory and self.seen[page] != now:
+            self.note_block(page - page % BLOCK_PAGES, now)
         while count:
             chunk = min(count, <uint64_t>MINCORE_PAGES)
             if self.seen[page] != now or self.seen[page + chunk - 1] != now:
@@ -575,6 +693,14 @@ cdef class LmdbSearch(StoreLookup):
             page += chunk
             count -= chunk
         return True
+
+    cdef void note_block(self, uint64_t first, uint8_t now) noexcept nogil:
+        """Mark the resident pages of a block. Otherwise most lookups in a large store would need a system call."""
+        cdef uint8_t[BLOCK_PAGES] resident
+        cdef uint64_t i, count = min(<uint64_t>BLOCK_PAGES, self.pages - first)
+        if self.check_block(first, count, resident):
+            for i in range(count):
+                self.seen[first + i] = now if resident[i] & 1 else 0
 
     cdef const uint8_t* search_page(
         self, const uint8_t* at, const uint8_t* key, Py_ssize_t key_len, bint is_branch, bint* equal,
@@ -615,19 +741,22 @@ cdef class LmdbSearch(StoreLookup):
         return at + offset
 
 
-cdef bytes pack_short_keys(const Key* found, const Key* end):
-    """Return the chunk for alternating user keys and records."""
+cdef bytes pack_short_keys(const Key* found, const Key* end, bint in_trie):
+    """Return the chunk for the alternating keys and records of the `data` tree, or of the trie's root."""
     cdef WriteBuffer out = WriteBuffer()
-    cdef bint needs_escape
+    cdef Py_ssize_t escape_bytes
+    cdef uint8_t* at
+    cdef Key key
     while found < end:
-        needs_escape = found[0].nbytes and found[0].at[0] == ESCAPE
-        out.put_u32(<uint32_t>(found[0].nbytes + 2 * needs_escape))
-        out.put_u32(<uint32_t>found[1].nbytes)
-        if needs_escape:
-            out.put_u8(ESCAPE)
-            out.put_u8(0)
-        out.put(found[0].at, found[0].nbytes)
-        out.put(found[1].at, found[1].nbytes)
+        key = Key(found[0].at + ROOT_BYTES, found[0].nbytes - ROOT_BYTES) if in_trie else found[0]
+        escape_bytes = 2 if not in_trie and key.nbytes and key.at[0] == ESCAPE else 0
+        at = out.extend(8 + escape_bytes + key.nbytes + found[1].nbytes)
+        store_u32(at, <uint32_t>(escape_bytes + key.nbytes))
+        store_u32(at + 4, <uint32_t>found[1].nbytes)
+        if escape_bytes:
+            at[8], at[9] = ESCAPE, 0
+        memcpy(at + 8 + escape_bytes, key.at, key.nbytes)
+        memcpy(at + 8 + escape_bytes + key.nbytes, found[1].at, found[1].nbytes)
         found += 2
     return out.take()
 
@@ -666,6 +795,12 @@ cdef inline Key after_chunk(Key bound, const uint8_t* chunk) noexcept nogil:
     return Key(bound.at, 0)
 
 
+cdef inline bint covers(const uint8_t* leaf, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    """Return whether a key lies between the first and the last key of a verified leaf."""
+    return order_of(leaf + node_offset(leaf, node_count(leaf) - 1), key, key_len) >= 0 and (
+        order_of(leaf + node_offset(leaf, 0), key, key_len) <= 0)
+
+
 cdef inline bint surrounds(
     const uint8_t* leaf, const uint8_t* found, const uint8_t* key, Py_ssize_t key_len,
 ) noexcept nogil:
@@ -673,13 +808,3 @@ cdef inline bint surrounds(
     if found == leaf + node_offset(leaf, node_count(leaf) - 1):
         return False
     return found != leaf + node_offset(leaf, 0) or order_of(found, key, key_len) < 0
-
-
-cdef uint8_t current_epoch() noexcept nogil:
-    """Return the time in units of RESIDENCY_TTL_S, never 0.
-
-    It wraps after about half an hour, so a page last seen exactly that long ago is wrongly assumed resident once.
-    """
-    cdef timespec now
-    clock_gettime(CLOCK_MONOTONIC_COARSE, &now)
-    return <uint8_t>(now.tv_sec // RESIDENCY_TTL_S % 255 + 1)

@@ -8,7 +8,7 @@ updates them after each commit. A freed page keeps its checksum until LMDB reuse
 
 cimport cython
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memset
 
@@ -84,15 +84,22 @@ cdef class PageChecksums:
         invariant(first * sizeof(uint32_t) + len(encoded) <= self.pages * sizeof(uint32_t), "a page has no checksum")
         memcpy(self.entries + first, <const char*>encoded, len(encoded))
 
-    def follow_commit(self, int fd, uint64_t pages, old_roots, new_roots):
+    def truncate(self, uint64_t pages):
+        """Forget the pages from this one on."""
+        self.pages = min(self.pages, pages)
+
+    def follow_commit(self, int fd, uint64_t pages, old_roots, new_roots, uintptr_t address=0):
         """Update the checksums after one commit to a file, which now has `pages` pages.
 
         The roots are those of LMDB's list of free pages and its main tree. The pages that the commit has replaced are
         verified, because LMDB has copied their content: otherwise a corrupt record would get a valid checksum.
+
+        With the `address` of the file's map, the pages are read through that. Lookups then need no page faults, and a
+        kernel that reclaims idle, unmapped pages keeps them. But in a full memory, they displace those in use.
         """
         cdef uint64_t root
         self.grow(pages)
-        cdef Commit commit = Commit(self, fd)
+        cdef Commit commit = Commit(self, fd, address)
         for root in new_roots:
             with nogil:
                 commit.add_tree(root, OTHER_TREE, 0)
@@ -106,21 +113,19 @@ cdef class PageChecksums:
 @cython.final
 @cython.internal
 cdef class Commit:
-    """Finds the pages that a commit has written and replaced. A page that was in use is shared, with all below it.
-
-    It does not read through the map, because mapped pages would displace those that clients read.
-    """
+    """Finds the pages that a commit has written and replaced. A page that was in use is shared, with all below it."""
 
     cdef PageChecksums checksums
     cdef PageReader reader
+    cdef const uint8_t* map         # NULL to use `reader`
     cdef Py_ssize_t page_bytes
     cdef uint8_t* path              # a page for each level, and then a part of a value
     cdef uint8_t* is_shared
     cdef uint64_t corrupt_page
 
-    def __cinit__(self, PageChecksums checksums not None, int fd):
+    def __cinit__(self, PageChecksums checksums not None, int fd, uintptr_t address):
         self.checksums, self.page_bytes, self.corrupt_page = checksums, checksums.page_bytes, NO_PAGE
-        self.reader = PageReader(fd, self.page_bytes)
+        self.reader, self.map = PageReader(fd, self.page_bytes), <const uint8_t*>address
         self.path = <uint8_t*>malloc((MAX_LEVELS + VALUE_PAGES) * self.page_bytes)
         self.is_shared = <uint8_t*>calloc(checksums.pages + 1, 1)
         if self.path == NULL or self.is_shared == NULL:
@@ -136,7 +141,10 @@ cdef class Commit:
 
     cdef bint read(self, uint64_t first, uint64_t count, int level) noexcept nogil:
         """Read pages into the path. On failure, report it and return False."""
-        if self.reader.read(VALUES, first, self.path + level * self.page_bytes, count * self.page_bytes):
+        cdef uint8_t* out = self.path + level * self.page_bytes
+        if self.map != NULL:
+            memcpy(out, self.map + first * self.page_bytes, count * self.page_bytes)
+        elif self.reader.read(VALUES, first, out, count * self.page_bytes):
             return self.report(first)
         return True
 

@@ -26,6 +26,26 @@ def take_batch(items, Py_ssize_t limit, Py_ssize_t limit_bytes):
     return written, deleted
 
 
+def keys_of(list written not None):
+    """Return the keys of (key, record) pairs."""
+    return [(<tuple?>item)[0] for item in written]
+
+
+def count_bytes(list written not None):
+    """Return the total length of (key, record) pairs."""
+    cdef Py_ssize_t nbytes = 0
+    cdef bytes key, record
+    for key, record in written:
+        nbytes += len(key) + len(record)
+    return nbytes
+
+
+def is_ascending(list written not None):
+    """Return whether each key of (key, record) pairs is greater than the one before it."""
+    cdef Py_ssize_t i
+    return all((<tuple?>written[i - 1])[0] < (<tuple?>written[i])[0] for i in range(1, len(written)))
+
+
 def split_by_tree(list written not None):
     """Split (internal key, record) pairs into those of the `data` tree, with their user keys, and the others."""
     cdef list short_items = [], extended_items = []

@@ -69,6 +69,10 @@ cdef class FrozenKeyspace(Keyspace):
             record[0] = NULL
         return self.view.confirm_stored(key, key_len, self.revision, record, nbytes)
 
+    def has_latest_store(self):
+        """Return whether no later change can have reached the store."""
+        return self.table.active is self.view.newer
+
     cdef TableView open_now(self):
         cdef TableView view = TableView(
             self.view.newer, self.view.older, self.view.store_view, self.revision, ignore_revision)

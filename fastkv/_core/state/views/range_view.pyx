@@ -9,22 +9,27 @@ A chunk is a sequence of `u32 key length | u32 record length | internal key | re
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.pyport cimport PY_SSIZE_T_MAX
-from libc.stdint cimport uint32_t, uint64_t, uint8_t
+from libc.stdint cimport UINT64_MAX, uint32_t, uint64_t, uint8_t
+from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.cursor cimport load_u32
+from fastkv._core.codes cimport RECORD_HEADER_BYTES
+from fastkv._core.cursor cimport load_u32, store_u32
 from fastkv._core.internal_key cimport Key, compare_keys, key_bytes
 from fastkv._core.invariant cimport invariant
 from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.changes.edits cimport add_differences, begin_rewind, finish_rewind, is_edit
 from fastkv._core.state.changes.history cimport Event, History, HistoryPosition, in_range
+from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport (
-    Memtable, Record, Slot, TreePosition, record_bytes, slot_key, step_back, step_forward,
+    Memtable, Record, Slot, TreePosition, record_bytes, slot_key, step_back, step_forward, visible,
 )
+from fastkv._core.state.views.read_view cimport TableView
 
 cdef enum:
     LAYERS = 3                      # previous records, the active memtable, and the one being flushed
+    KEYS_PER_WORK = 8               # this merge is as many times faster than that of a `TableView`
     KEY_OVERHEAD_BYTES = 100        # roughly what a memtable needs for each key besides its contents
     CATCH_UP_CHANGES = 20_000       # the work of one `catch_up`, which takes about a millisecond
     CATCH_UP_BYTES = 512 << 10
@@ -156,37 +161,77 @@ cdef class RangeView:
         `stored` is a chunk of the store from the span's start, and `is_complete` is whether it reaches the span's end.
         Deleted keys count against the span's limit. Returns (chunk, number of keys, start of the rest of the span).
         """
-        cdef bytes start = span.start, end = span.end
-        cdef Py_ssize_t steps = span.limit, limit_bytes = span.limit_bytes, max_record_bytes = span.max_record_bytes
-        cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(stored)
-        cdef const uint8_t* stored_end = at + PyBytes_GET_SIZE(stored)
-        cdef Key bound = Key(<const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
-        cdef Key key = Key(NULL, 0), record
-        cdef TreePosition[LAYERS] layers
-        cdef WriteBuffer out = WriteBuffer()
-        cdef Py_ssize_t count = 0
         if self.caught_up != self.table.revision or self.rewinding:
             raise AssertionError("the view has not caught up")
-        if min(steps, limit_bytes, max_keys) < 1 or not (stored or is_complete):
-            raise ValueError("the read cannot make progress")
-        layers[0] = seek(self.previous, start)
-        layers[1] = seek(self.table.active, start)
-        layers[2] = seek(self.table.flushing, start)
-        while steps and count < max_keys and out.length < limit_bytes and (is_complete or at < stored_end):
-            key = least_key(layers, Key(at + 8, load_u32(at)) if at < stored_end else bound)
-            if compare_keys(key.at, key.nbytes, bound.at, bound.nbytes) >= 0:
-                return out.take(), count, end
-            record = Key(NULL, 0)
-            if at < stored_end and key.at == at + 8:
-                record = Key(key.at + key.nbytes, load_u32(at + 4))
-                at = record.at + record.nbytes
-            overlay(layers, key, &record)
-            steps -= 1
-            if record.at != NULL:
-                count += 1
-                if max_record_bytes:
-                    put_item(out, key, Key(record.at, min(record.nbytes, max_record_bytes)))
-        return out.take(), count, key_bytes(key) + b"\0"
+        layers = self.previous, self.table.active, self.table.flushing
+        return merge(layers, UINT64_MAX, span, stored, is_complete, max_keys)
+
+
+def read_now(Keyspace keys not None, span, Py_ssize_t max_keys):
+    """Do the same as `RangeView.read` for the current state of `keys`. Raises WouldBlock like `require_span`."""
+    keys.require_span(span)
+    cdef TableView view = keys.open_now()
+    try:
+        found = None
+        if keys.store_lookup is not None and keys.has_latest_store():
+            found = keys.store_lookup.read_short_keys(span, True)
+        if found is None:
+            found = read_stored(view, span)
+        view.examined_keys = span.limit // KEYS_PER_WORK
+        return merge((None, view.newer, view.older), view.revision, span, found[0], found[1], max_keys)
+    finally:
+        keys.close_now(view)
+
+
+cdef tuple read_stored(TableView view, span):
+    """Return the same as `pack` for the store below a view, and copy no large values."""
+    cdef TableView below = TableView.__new__(TableView)         # without memtables
+    below.store_view, below.store_lookup, below.revision = view.store_view, view.store_lookup, view.revision
+    return pack(below.range(span.start, span.end, False, span.max_record_bytes <= RECORD_HEADER_BYTES), span)
+
+
+cdef tuple merge(tuple memtables, uint64_t revision, span, bytes stored, bint is_complete, Py_ssize_t max_keys):
+    """Lay the records that some memtables have at a revision over a chunk. See `RangeView.read`."""
+    cdef bytes start = span.start, end = span.end
+    cdef Py_ssize_t steps = span.limit, limit_bytes = span.limit_bytes, max_record_bytes = span.max_record_bytes
+    cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(stored)
+    cdef const uint8_t* stored_end = at + PyBytes_GET_SIZE(stored)
+    cdef Key bound = Key(<const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
+    cdef Key key, record, last = Key(NULL, 0)
+    cdef TreePosition[LAYERS] layers
+    cdef WriteBuffer out = WriteBuffer()
+    cdef Py_ssize_t i, count = 0
+    if min(steps, limit_bytes, max_keys) < 1 or not (stored or is_complete):
+        raise ValueError("the read cannot make progress")
+    for i in range(LAYERS):
+        layers[i] = seek(memtables[i], start)
+    while steps and (is_complete or at < stored_end):
+        key, record = least_key(layers, Key(at + 8, load_u32(at)) if at < stored_end else bound), Key(NULL, 0)
+        if compare_keys(key.at, key.nbytes, bound.at, bound.nbytes) >= 0:
+            return out.take(), count, end
+        if at < stored_end and key.at == at + 8:
+            record = Key(key.at + key.nbytes, load_u32(at + 4))
+            at = record.at + record.nbytes
+        overlay(layers, revision, key, &record)
+        if record.at != NULL:
+            if count == max_keys or out.length >= limit_bytes:      # only now is it certain that more keys follow
+                break
+            count += 1
+            if max_record_bytes:
+                put_item(out, key, Key(record.at, min(record.nbytes, max_record_bytes)))
+        last, steps = key, steps - 1
+    return out.take(), count, key_bytes(last) + b"\0"
+
+
+def keys_in(bytes chunk not None):
+    """Return the keys of a chunk."""
+    cdef const uint8_t* at = chunk
+    cdef const uint8_t* end = at + len(chunk)
+    cdef list keys = []
+    while at < end:
+        keys.append(key_bytes(Key(at + 8, load_u32(at))))
+        at += 8 + load_u32(at) + load_u32(at + 4)
+    return keys
 
 
 def pack(items, span):
@@ -204,10 +249,12 @@ def pack(items, span):
 
 
 cdef inline int put_item(WriteBuffer out, Key key, Key record) except -1:
-    out.put_u32(<uint32_t>key.nbytes)
-    out.put_u32(<uint32_t>record.nbytes)
-    out.put(key.at, key.nbytes)
-    return out.put(record.at, record.nbytes)
+    cdef uint8_t* at = out.extend(8 + key.nbytes + record.nbytes)
+    store_u32(at, <uint32_t>key.nbytes)
+    store_u32(at + 4, <uint32_t>record.nbytes)
+    memcpy(at + 8, key.at, key.nbytes)
+    memcpy(at + 8 + key.nbytes, record.at, record.nbytes)
+    return 0
 
 
 cdef TreePosition seek(Memtable table, bytes key) except *:
@@ -228,7 +275,7 @@ cdef inline Key least_key(TreePosition* layers, Key least) noexcept:
     return least
 
 
-cdef inline void overlay(TreePosition* layers, Key key, Key* record) noexcept:
+cdef inline void overlay(TreePosition* layers, uint64_t revision, Key key, Key* record) noexcept:
     """Move all layers past a key, and replace `record` with that of the first one that has it; NULL if deleted."""
     cdef Slot* slot
     cdef Record* found
@@ -237,7 +284,7 @@ cdef inline void overlay(TreePosition* layers, Key key, Key* record) noexcept:
         if layers[i].leaf != NULL:
             slot = layers[i].leaf.slots[layers[i].at]
             if not compare_keys(slot_key(slot), slot.key_len, key.at, key.nbytes):
-                found = slot.newest
+                found = visible(slot, revision)
                 if found != NULL:
                     record[0] = Key(NULL, 0) if found.deleted else Key(record_bytes(found), found.nbytes)
                 step_forward(&layers[i])

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from fastkv.api.http.admin.members import submit
+from fastkv.api.http.admin.members import submit, submit_to_shard
 from fastkv.api.http.body_parser import parse_json_object
 from fastkv.api.http.params import Params
 from fastkv.api.http.request import Context, Request
@@ -17,16 +17,14 @@ PARAMS: dict[str, tuple[str, ...]] = {
     "clients": ("limit",),
     "settings": (),
 }
-"""The parameters of `GET /cluster/NAME`."""
-FORWARDED: tuple[str, ...] = ("usage", "hotkeys", "slowlog", "clients")
-"""The reports that also have the parameter `shard`."""
+"""The parameters of `GET /cluster/NAME`, besides `shard`."""
 KEY_PARAMS = ("prefix", "start", "end")
 
 
 def report(context: Context, request: Request) -> None:
     """Handle a GET of one of the reports in PARAMS."""
     action = request.path.rpartition(b"/")[2].decode()
-    allowed = (*PARAMS[action], "shard") if action in FORWARDED else PARAMS[action]
+    allowed = (*PARAMS[action], "shard")
     params = Params(request.query, allowed)
     request.has_waited = action == "hotkeys"
     if forward_if_named(context, request, params):
@@ -43,4 +41,4 @@ def report(context: Context, request: Request) -> None:
 def configure(context: Context, request: Request) -> None:
     """Handle `POST /cluster/settings`: change settings on all reachable nodes, until they restart."""
     settings = parse_json_object(request.body, set(live_settings.NAMES))
-    submit(context, request, {"do": "configure", "settings": settings})
+    submit_to_shard(context, request, {"do": "configure", "settings": settings})

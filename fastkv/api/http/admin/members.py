@@ -3,10 +3,12 @@
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.http.body_parser import parse_json_object
+from fastkv.api.http.body_parser import parse_json, parse_json_object, require_object
 from fastkv.api.http.params import Params, excerpt, invalid, percent_decode
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
+from fastkv.api.http.shards.cross_shard import require_shard_name
+from fastkv.api.http.shards.forwarding import forward_if_named
 
 PREFIX = b"/cluster/members/"
 PROMOTE = b"/promote"
@@ -54,22 +56,31 @@ def access(context: Context, request: Request) -> None:
 
 def change_access(context: Context, request: Request) -> None:
     """Handle `POST /cluster/access`: set or remove a user, a role or a token, or add or remove a password."""
-    submit(context, request, {"do": "rules", **parse_json_object(request.body, ACCESS_FIELDS)})
+    submit(context, request, {"do": "rules", **require_object(parse_json(request.body), ACCESS_FIELDS)})
 
 
 def quotas(context: Context, request: Request) -> None:
     """Handle `GET /cluster/quotas`: list the live bytes, quotas and eviction policies."""
-    submit(context, request, {"do": "quotas"})
+    submit_to_shard(context, request, {"do": "quotas"})
 
 
 def set_quota(context: Context, request: Request) -> None:
     """Handle `POST /cluster/quotas`: set the quota of the cluster, or the quota or policy of a database."""
-    submit(context, request, {"do": "quota", **parse_json_object(request.body, {"db", "bytes", "policy"})})
+    submit_to_shard(context, request, {"do": "quota", **parse_json_object(request.body, {"db", "bytes", "policy"})})
 
 
 def defragment(context: Context, request: Request) -> None:
     """Handle `POST /defrag`: defragment this node's store."""
     submit(context, request, {"do": "defrag"})
+
+
+def submit_to_shard(context: Context, request: Request, command: dict[str, Any]) -> None:
+    """Submit a request on the shard that the parameter `shard` names. A change requires that name."""
+    params = Params(request.query, ("shard",))
+    if not request.is_safe:
+        require_shard_name(context, params)
+    if not forward_if_named(context, request, params):
+        submit(context, request, command, ("shard",))
 
 
 def submit(context: Context, request: Request, command: dict[str, Any], params: tuple[str, ...] = ()) -> None:

@@ -4,14 +4,16 @@ from collections.abc import Sequence
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.declarations.declared_slot import declared_slot
+from fastkv._core.redis.declarations.key_specs import NO_KEYS
 from fastkv._core.redis.encoding.argument_list import Arguments
 from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.browser.console import require_enabled
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status
-from fastkv.api.http.shards.cross_shard import spawn
+from fastkv.api.http.shards.cross_shard import identity_of, spawn
 from fastkv.api.http.shards.forwarding import forward_if_named
+from fastkv.api.redis.all_shards.table import NAMES
 from fastkv.api.redis.command_table import Command, find
 from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.api.redis.replies import CommandError, encode
@@ -49,9 +51,11 @@ def run(context: Context, request: Request) -> None:
         request.respond(200, encode(error, 2), content_type=RESP, headers=NO_STORE, code=error.code)
         return
     slot = declared_slot(command.routing_keys, Arguments(arguments))
-    has_slot = 0 <= slot < SLOT_COUNT
-    if not has_slot and forward_if_named(context, request, params):
+    has_slot = 0 <= slot < SLOT_COUNT and not command.publishes
+    is_named = not has_slot and bool(params.text("shard"))
+    if is_named and forward_if_named(context, request, params):
         return
+    is_about_node = command.routing_keys is NO_KEYS and command.name not in NAMES and not command.publishes
 
     def respond(request: Request, reply: bytes | FastKVError) -> None:
         slots = context.service.local_shard.slots
@@ -60,7 +64,7 @@ def run(context: Context, request: Request) -> None:
         elif reply.startswith(b"-MOVED ") and has_slot and slots is not None and slots.status(slot) != Status.OK:
             request.fail(error_from_status(Status.MOVED, moved_message(slot)))
         else:
-            if not has_slot:
+            if is_named or is_about_node:
                 request.shard = context.service.shards.name
             request.respond(200, reply, content_type=RESP, headers=NO_STORE)
 
@@ -69,7 +73,9 @@ def run(context: Context, request: Request) -> None:
         limiter.refund()
         limiter.release()
     request.rate_limiters = ()
-    guest = Guest(request.caller, format_address(request.connection.get_extra_info("peername")), db)
+    address = format_address(request.connection.get_extra_info("peername"))
+    is_for_one_shard = has_slot or is_named or request.is_forwarded     # HTTP forwards the command for another slot
+    guest = Guest(request.caller, address, db, b"console", is_for_one_shard, identity_of(request).credentials)
     assert context.run_command is not None, "the runtime connects the two servers"
     spawn(context, request, context.run_command(guest, arguments), respond)
 

@@ -4,12 +4,14 @@ The condition is on the element and not on the key's revision, which changes too
 """
 
 from binascii import a2b_base64
+from functools import partial
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.http.body_parser import parse_json_object
+from fastkv.api.http.body_parser import STEP_BYTES, UNPARSED, parse_json, require_object
 from fastkv.api.http.browser.elements import PREFIX, command_error
 from fastkv.api.http.keys.kv import key_not_found
+from fastkv.api.http.large_json import parse_later
 from fastkv.api.http.params import Params, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
@@ -71,12 +73,17 @@ return 1
 """
 
 
-def edit(context: Context, request: Request) -> None:
+def edit(context: Context, request: Request, document: object = UNPARSED) -> None:
     """Handle `POST /elements/{key}`."""
     key, db = key_from_path(request.path[len(PREFIX) :]), Params(request.query, ("db",)).db(context.limits.databases)
     if b"idempotency-key" in request.headers or b"if-match" in request.headers:
         invalid('this route supports neither Idempotency-Key nor If-Match; "remove" is its condition')
-    body = parse_json_object(request.body, {"type", "remove", "add", "create"})
+    if document is UNPARSED:
+        if len(request.body) > STEP_BYTES:
+            parse_later(request, partial(edit, context, request))
+            return
+        document = parse_json(request.body)
+    body = require_object(document, {"type", "remove", "add", "create"})
     creates = body.get("create", False)
     if (kind := str(body.get("type"))) not in FIELDS or body.keys().isdisjoint(("remove", "add")):
         invalid(f'the body needs a "type" ({", ".join(FIELDS)}), and "remove", "add" or both')
@@ -103,6 +110,8 @@ def edit(context: Context, request: Request) -> None:
 
 def _cell(element: Any, action: str, name: str) -> bytes:
     fields = element if isinstance(element, dict) else {}
+    if type(decoded := fields.get(name, fields.get(f"{name}_base64"))) is bytes:
+        return decoded
     if type(value := fields.get(name)) is str or (name in ("position", "score") and type(value) in (int, float)):
         return str(value).encode()
     try:

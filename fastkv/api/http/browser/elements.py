@@ -17,7 +17,7 @@ from fastkv._core.state.shards.slots import moved_message
 from fastkv.api.http.keys.kv import key_not_found
 from fastkv.api.http.params import Params, excerpt, invalid, key_from_path
 from fastkv.api.http.request import Context, Request
-from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
+from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_value
 from fastkv.api.http.shards.ownership import require_slot
 from fastkv.model.shard_map import slot_of
 from fastkv.rdb.documents import TYPE_NAME as JSON_TYPE
@@ -203,7 +203,7 @@ def json_fields(**named: bytes) -> dict[str, Any]:
     """Return each argument as text, or in base64 if it is not UTF-8."""
     fields: dict[str, Any] = {}
     for name, data in named.items():
-        set_bytes(fields, name, data)
+        set_value(fields, name, data)
     return fields
 
 

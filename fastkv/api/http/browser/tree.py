@@ -14,13 +14,12 @@ from fastkv.api.http.keys.records import expiry_fields
 from fastkv.api.http.params import Params, excerpt, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError, error_from_exception, error_from_status, read_error
-from fastkv.api.http.shards.cross_shard import note_range
+from fastkv.api.http.shards.cross_shard import require_shard_name
 from fastkv.api.http.shards.forwarding import forward_if_named
 from fastkv.errors import FastKVError
 from fastkv.service.diagnostics.key_tree import Entry, KeySearch, Level, range_of
 from fastkv.service.diagnostics.key_usage import PART_S, Measured
 from fastkv.service.requests.results import TYPE_NAMES, Failure, Record
-from fastkv.service.shards.trial import Finding
 from fastkv.wire.transaction_json import range_within
 
 SEARCH_PARAMS = ("prefix", "numbered", "match", "type", "start", "db", "shard")
@@ -38,6 +37,7 @@ class Search:
     def __init__(self, context: Context, request: Request, params: Params) -> None:
         self._service = context.service
         self._request = request
+        self._require_shard_name = partial(require_shard_name, context, params)
         self.prefix = _key_param(params, "prefix")
         self.is_numbered = params.boolean("numbered")
         self.db = params.db(context.limits.databases)
@@ -47,7 +47,6 @@ class Search:
         self._is_stale = params.consistency() == Consistency.STALE_READ
         folder = range_of(self.prefix, is_numbered=self.is_numbered)
         self._start, self._end = range_within(literal_prefix(self._pattern), *folder)
-        note_range(context, request, Finding.HTTP_TREE, self._start, self._end)
 
     def answer(self, work: Work, *, is_slow: bool) -> None:
         """Respond with the result of `work`, once the caller may read the keys. It `is_slow` if it takes all keys."""
@@ -75,6 +74,7 @@ class Search:
         waited_s = time.perf_counter() - request.started if is_search else 0
         part_s = max(PART_S - waited_s, MIN_PART_S)
         try:
+            self._require_shard_name()      # after the read round, because this node may not have known of a split
             keys = self._service.scans.search(self.db, self._end, self._pattern, self._key_type, part_s)
             body, rest = await work(keys, max(self._start, self._position))
             if keys.is_served is not None:

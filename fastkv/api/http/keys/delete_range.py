@@ -13,14 +13,13 @@ from fastkv.api.http.keys.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_exception
-from fastkv.api.http.shards.cross_shard import identity_of, note_range, spawn
+from fastkv.api.http.shards.cross_shard import identity_of, spawn
 from fastkv.api.http.shards.ownership import require_slot
 from fastkv.errors import FastKVError, TooManyKeys
 from fastkv.model.shard_map import slot_of_range
 from fastkv.service.cross_shard.deletion import Fallback, RangeDeletion
 from fastkv.service.requests.paged_deletion import Outcome, Tally, delete_each_key
 from fastkv.service.requests.results import Failure, WriteResult
-from fastkv.service.shards.trial import Finding
 from fastkv.wire.requests import DeleteRange
 
 CONDITIONS = (b"if-match", b"if-none-match")
@@ -40,7 +39,6 @@ def delete_prefix(context: Context, request: Request) -> None:
     once = idempotency_key(request.headers)
     keys = DeleteRange(prefix, prefix_end(prefix), db)
     require_slot(context, keys.start, keys.end)
-    note_range(context, request, Finding.DELETION, keys.start, keys.end)
     if len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key is not supported for this request: the keys would be deleted one by one")

@@ -1,13 +1,16 @@
 """Handlers for `/kv/{key}`: get, put, delete, increment and append."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.limits import Limit, refusal
-from fastkv.api.http.body_parser import value_from_body
+from fastkv.api.http.body_parser import UNPARSED, value_from_body
 from fastkv.api.http.keys.long_poll import wait_for_change
 from fastkv.api.http.keys.records import expiry_fields, record_json
+from fastkv.api.http.large_json import parse_later
+from fastkv.api.http.long_values import LARGE_VALUE_BYTES
 from fastkv.api.http.params import (
     Params,
     etag_matches,
@@ -20,14 +23,13 @@ from fastkv.api.http.params import (
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import (
     BYTES,
-    LARGE_VALUE_BYTES,
     NEGOTIATED,
     HttpError,
     error_from_status,
     etag,
-    json_body,
     read_error,
     set_bytes,
+    set_value,
 )
 from fastkv.api.http.shards.ownership import require_slot
 from fastkv.service.requests.results import TYPE_NAMES, Failure, GetResult, Record, WriteResult
@@ -42,15 +44,18 @@ PUT_PARAMS = (*DELETE_PARAMS, "ttl", "lease", "replace_type")
 POST_PARAMS = ("append", "incr", "if_revision", "ttl", "lease", "db")
 
 
-def put(context: Context, request: Request) -> None:
+def put(context: Context, request: Request, document: object = UNPARSED) -> None:
     """Handle `PUT /kv/{key}`: respond with 201 for a new key and 200 for an existing one."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     params = Params(request.query, PUT_PARAMS)
     if_revision, expiry = write_condition(params, request.headers), expiry_param(params) if request.query else None
     once = idempotency_key(request.headers)
     _require_key(context, request)
-    request.value = value_from_body(request)
-    data = request.value.encode() if isinstance(request.value, str) else request.value
+    request.value = value = value_from_body(request, document)
+    if value is None:
+        parse_later(request, partial(put, context, request))
+        return
+    data = value.encode() if isinstance(value, str) else value
     if len(data) > context.limits.value_bytes:
         message = refusal(Limit.VALUE_SIZE, len(data), context.limits.value_bytes).decode()
         raise HttpError(413, "VALUE_TOO_LARGE", message)
@@ -83,7 +88,7 @@ def _put_done(request: Request, result: WriteResult | Failure, with_prev: bool =
     if isinstance(request.value, str):
         fields["value"] = request.value
     elif request.value is not None:
-        set_bytes(fields, "value", request.value)
+        set_value(fields, "value", request.value)
     fields["message"] = "Key-value pair stored successfully"
     _respond_written(request, result, 201 if result.created else 200, fields, etag(result.revision), with_prev)
 
@@ -180,7 +185,7 @@ def _get_done(request: Request, result: GetResult | Failure, unchanged_until: in
     body = record_json(request.key, record, request.connection.server)
     if fields:
         body.update(fields)
-    request.respond(200, json_body(body), headers=headers)
+    request.respond_json(200, body, headers=headers)
 
 
 def _respond_raw(request: Request, record: Record, headers: bytes) -> None:
@@ -197,7 +202,7 @@ def _respond_raw(request: Request, record: Record, headers: bytes) -> None:
     request.respond(200, record.value, content_type=BYTES, headers=headers)
 
 
-def post(context: Context, request: Request) -> None:
+def post(context: Context, request: Request, document: object = UNPARSED) -> None:
     """Handle `POST /kv/{key}`: increment a number with `?incr=N`, or append to the value with `?append=true`."""
     params = Params(request.query, POST_PARAMS)
     if params.has("incr") == params.boolean("append"):
@@ -210,8 +215,9 @@ def post(context: Context, request: Request) -> None:
         if delta is None:
             invalid("'incr' must be a 64-bit integer, such as 1 or -3")
         _submit(context, request, params, Increment(request.key, delta, expiry, db), _increment_done)
+    elif (value := value_from_body(request, document)) is None:
+        parse_later(request, partial(post, context, request))
     else:
-        value = value_from_body(request)
         request.op = "append"
         data = value.encode() if isinstance(value, str) else value
         _submit(context, request, params, Append(request.key, data, expiry, db), _append_done)

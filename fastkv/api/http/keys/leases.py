@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from fastkv.api.http.body_parser import parse_json
+from fastkv.api.http.body_parser import STEP_BYTES, parse_json
 from fastkv.api.http.keys.kv import write_error
 from fastkv.api.http.params import MAX_LEASE, Params, excerpt, idempotency_key, invalid, ttl_to_ms
 from fastkv.api.http.request import Context, Request
@@ -17,7 +17,7 @@ PREFIX = b"/lease/"
 
 def grant(context: Context, request: Request) -> None:
     """Handle `POST /lease`: grant a lease with the TTL in the body."""
-    body = parse_json(request.body)
+    body = parse_json(request.body) if len(request.body) <= STEP_BYTES else None
     if not isinstance(body, dict) or body.keys() != {"ttl"} or type(body["ttl"]) not in (int, float):
         invalid('the body must be an object with only a ttl in seconds, such as {"ttl": 30}')
     ttl_ms = ttl_to_ms(body["ttl"])

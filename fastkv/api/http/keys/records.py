@@ -3,7 +3,7 @@
 from typing import Any
 
 from fastkv.api.http.request import ServerContext
-from fastkv.api.http.responses import set_bytes
+from fastkv.api.http.responses import set_bytes, set_value
 from fastkv.service.requests.results import TYPE_NAMES, Record
 
 
@@ -18,7 +18,7 @@ def record_json(key: bytes | None, record: Record, server: ServerContext, *, wit
     if record.type:
         fields["type"] = TYPE_NAMES[record.type]
     if with_value and record.has_value:
-        set_bytes(fields, "value", record.value)
+        set_value(fields, "value", record.value)
     fields["revision"] = record.mod_revision
     fields["version"] = record.version
     if record.lease_id or record.deadline_ms:

@@ -3,25 +3,28 @@
 All pages of one cursor, and all lines of one stream, come from one consistent view. The client's cursor contains the
 range and all options, so it is sufficient by itself. The client may repeat the parameters, but not change them.
 
-A shard lists only its own keys. With `all_shards`, the pages cover all shards instead, and have no common view.
+If the range spans shards, the pages cover all of them, and have no common view. `all_shards` selects such a scan for
+any range and cluster, so that its cursor survives a split.
 """
 
 import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
 from typing import Any
 
 from fastkv.api.http.keys.kv import accepts
 from fastkv.api.http.keys.records import record_json
+from fastkv.api.http.long_values import LongValue, json_parts
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, error_from_exception, json_body, read_error
-from fastkv.api.http.shards.cross_shard import identity_of, note_range, spawn
+from fastkv.api.http.shards.cross_shard import identity_of, note_range, spans_shards, spawn
 from fastkv.api.http.shards.ownership import require_slot
-from fastkv.api.http.shards.redirect import coverage
+from fastkv.api.json_reader import join_parts
 from fastkv.errors import FastKVError
 from fastkv.service.requests.results import Failure, Page
+from fastkv.service.requests.slices import run_in_slices
 from fastkv.service.shards.trial import Finding
 from fastkv.wire import requests
 from fastkv.wire.transaction_json import range_within
@@ -142,15 +145,18 @@ def list_keys(context: Context, request: Request) -> None:
     limit, at_revision = params.integer("limit", 0, low=1, high=MAX_LIMIT), params.read_revision()
     if requested.all_shards and at_revision is not None:
         invalid("'revision' cannot be combined with 'all_shards', because each shard has its own revisions")
+    if not cursor and not request.position and spans_shards(context, requested.start, requested.end):
+        if at_revision is not None or (params.has("all_shards") and not requested.all_shards):
+            name = "all_shards=false" if at_revision is None else "revision"
+            raise HttpError(501, "SHARDED", f"the range spans shards: omit '{name}', or scan a prefix with a {{tag}}")
+        requested = replace(requested, all_shards=True)
     if not requested.all_shards:        # with a cursor too, which this shard would take for one of its own
         require_slot(context, requested.start, requested.end)
     if request.position:
         limit, cursor = _decode_position(request.position)
     is_stream = accepts(request, NDJSON) and request.method == b"GET"
-    if not cursor and not requested.all_shards:
-        finding = Finding.HTTP_STREAM if is_stream else Finding.HTTP_SCAN
-        finding = finding if at_revision is None else Finding.SCAN_AT_REVISION
-        note_range(context, request, finding, requested.start, requested.end)
+    if not cursor and at_revision is not None:
+        note_range(context, request, Finding.SCAN_AT_REVISION, requested.start, requested.end)
     if is_stream:
         _Stream(context, request, requested, cursor, limit, at_revision).request_page()
         return
@@ -165,7 +171,7 @@ def list_keys(context: Context, request: Request) -> None:
         items = _items(page, request, keys_only=requested.keys_only)
         next_cursor = requested.encode_cursor(page.cursor) if page.cursor else None
         body = {"items": items, "count": len(items), "cursor": next_cursor, "revision": page.revision}
-        request.respond_json(200, body | _coverage(context, requested), headers=NEGOTIATED)
+        request.respond_json(200, body, headers=NEGOTIATED)
 
     max_items = context.limits.scan_page_items
     scan_request = requested.request(cursor, min(limit or max_items, max_items), at_revision)
@@ -189,17 +195,22 @@ def _read_page(
     def done(request: Request, result: Page | Failure | FastKVError) -> None:
         if isinstance(result, FastKVError):
             finish(request, error_from_exception(result))
-        else:
-            finish(request, read_error(result) if isinstance(result, Failure) else result)
+        elif isinstance(result, Failure):
+            finish(request, read_error(result))
+        elif requested.all_shards or not spans_shards(context, requested.start, requested.end):
+            finish(request, result)
+        elif scan_request.cursor:
+            finish(request, HttpError(410, "CURSOR_EXPIRED", "the cursor covers only one shard; restart the scan"))
+        else:       # this node has learned of a split during the read round
+            try:
+                list_keys(context, request)
+            except HttpError as error:
+                request.fail(error)
 
     if requested.all_shards:
         spawn(context, request, context.service.cross_shard.scan(identity_of(request), scan_request), done)
     else:
         context.service.kv.range(request.caller, scan_request, request.callback(done), in_turn=True)
-
-
-def _coverage(context: Context, requested: Range) -> dict[str, object]:
-    return {} if requested.all_shards else coverage(context.service, requested.start, requested.end)
 
 
 def _revision_mismatch(revision: int) -> HttpError:
@@ -210,6 +221,15 @@ def _revision_mismatch(revision: int) -> HttpError:
 def _items(page: Page, request: Request, *, keys_only: bool) -> list[dict[str, Any]]:
     server = request.connection.server
     return [record_json(key, record, server, with_value=not keys_only) for key, record in page]
+
+
+def _lines(items: list[dict[str, Any]]) -> Iterator[bytes]:
+    if not any(isinstance(item.get("value"), LongValue) for item in items):
+        yield b"".join(map(json_body, items))
+        return
+    for item in items:
+        yield from json_parts(item)
+        yield b"\n"
 
 
 class _Stream:
@@ -245,15 +265,16 @@ class _Stream:
             else:
                 request.fail(page)
             return
-        if not self._started and _coverage(self._context, self._range):
-            message = "a stream would lack the keys of the other shards: add all_shards=true, or use a {tag}"
-            request.fail(HttpError(501, "SHARDED", message))
-            return
         if self._at_revision not in (None, page.revision):
             request.fail(_revision_mismatch(page.revision))
             return
+        run_in_slices(request.guard(self._send(request, page)), 1)
+
+    def _send(self, request: Request, page: Page) -> Iterator[None]:
         items = _items(page, request, keys_only=self._range.keys_only)
-        lines = b"".join(map(json_body, items))
+        lines = yield from join_parts(_lines(items))
+        if request.finished:
+            return
         self._cursor = page.cursor
         if self._remaining is not None:
             self._remaining -= len(items)

@@ -1,12 +1,12 @@
 """The HTTP side of a JSON transaction: converts parse errors to HTTP errors, and step results to JSON."""
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Any, NamedTuple
-
-import orjson
 
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.keys.records import record_json
+from fastkv.api.http.long_values import json_parts
 from fastkv.api.http.request import ServerContext
 from fastkv.api.http.responses import HttpError, set_bytes
 from fastkv.service.requests.results import GetResult, Page, TxnResult, WriteResult
@@ -15,8 +15,8 @@ from fastkv.wire.transaction_json import Document, DocumentError, Operation, par
 
 SEARCHED_PAIRS = 16
 """For each write. Many writes of one key in opposite branches would otherwise take quadratic time."""
-ENCODED_LEVELS = 100
-"""Of transactions, at a time. Each takes two levels of JSON, and orjson encodes 255."""
+SEARCHED_WRITES = 100_000
+"""Sorting them cannot pause."""
 
 Path = tuple[tuple[int, str], ...]
 """The enclosing transactions of a step, outermost first: the `id` of each, and the branch that contains the step."""
@@ -36,35 +36,37 @@ def parse(document: object, value_limit_bytes: int) -> Document:
     return complete(parse_body(document, value_limit_bytes))
 
 
-def parse_body(document: object, value_limit_bytes: int, max_steps: int | None = None) -> Incremental[Document]:
-    """Parse as `parse` does, yielding after each comparison and step."""
+def parse_body(
+    document: object, value_limit_bytes: int, max_steps: int | None = None, parsed: list[Document] | None = None
+) -> Incremental[Document]:
+    """Parse as `parse_incrementally` does. Raise HttpError if it is invalid."""
     try:
-        return (yield from parse_incrementally(document, value_limit_bytes, max_steps))
+        return (yield from parse_incrementally(document, value_limit_bytes, max_steps, parsed))
     except DocumentError as error:
         raise HttpError(413 if error.code.endswith("TOO_LARGE") else 400, error.code, str(error)) from None
 
 
-def results(
-    document: Document, outcome: TxnResult, server: ServerContext, level: int = 1
-) -> Incremental[dict[str, Any]]:
-    """Return the response to a transaction, yielding after each step and each scanned key."""
-    each: list[object] = []
-    for operation, result in zip(document.then if outcome.succeeded else document.otherwise, outcome, strict=True):
+def results(document: Document, outcome: TxnResult, server: ServerContext) -> Iterator[bytes]:
+    """Yield the JSON of a transaction's response, one step or scanned key at a time."""
+    succeeded = b"true" if outcome.succeeded else b"false"
+    yield b'{"succeeded":%b,"revision":%d,"results":[' % (succeeded, outcome.revision)
+    operations = document.then if outcome.succeeded else document.otherwise
+    for number, (operation, result) in enumerate(zip(operations, outcome, strict=True)):
+        if number:
+            yield b","
         if isinstance(result, TxnResult):
-            nested = yield from results(operation.fields["within"], result, server, level + 1)
-            each.append(nested if level % ENCODED_LEVELS else orjson.Fragment(orjson.dumps(nested)))
+            yield from results(operation.fields["within"], result, server)
         elif isinstance(result, Page):
-            items = []
-            for key, record in result:
-                items.append(record_json(key, record, server, with_value=not operation.fields["keys_only"]))
-                yield
-            each.append({"items": items})
+            yield b'{"items":['
+            for position, (key, record) in enumerate(result):
+                yield b"," if position else b""
+                yield from json_parts(record_json(key, record, server, with_value=not operation.fields["keys_only"]))
+            yield b"]}"
         elif isinstance(result, GetResult):
-            each.append(_get_json(operation.fields["key"], result, server))
+            yield from json_parts(_get_json(operation.fields["key"], result, server))
         else:
-            each.append(_write_json(operation, result, server))
-        yield
-    return {"succeeded": outcome.succeeded, "revision": outcome.revision, "results": each}
+            yield from json_parts(_write_json(operation, result, server))
+    yield b"]}"
 
 
 def _get_json(key: bytes, result: GetResult, server: ServerContext) -> dict[str, Any]:
@@ -97,7 +99,7 @@ def _write_json(operation: Operation, result: WriteResult, server: ServerContext
 def written_twice(document: Document) -> Incremental[str]:
     """Return the locations of two steps that may both execute and write the same key, if they are easy to find."""
     writes = []
-    for write in _writes(document, ()):
+    for write in islice(_writes(document, ()), SEARCHED_WRITES):
         writes.append(write)
         yield
     writes.sort(key=lambda write: write.start)

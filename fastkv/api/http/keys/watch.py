@@ -7,7 +7,7 @@ while idle. A browser sends the last `id` that it received when it reconnects, a
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, pairwise, repeat
 from typing import Any
 
@@ -15,6 +15,7 @@ from fastkv._core.codes import Status
 from fastkv._core.state.changes.history import Cause
 from fastkv.api.http.keys.kv import accepts
 from fastkv.api.http.keys.records import record_json
+from fastkv.api.http.long_values import json_parts
 from fastkv.api.http.params import MAX_REVISION, Params, excerpt, invalid
 from fastkv.api.http.request import Context, Request, ServerContext
 from fastkv.api.http.responses import (
@@ -29,6 +30,7 @@ from fastkv.api.http.responses import (
 )
 from fastkv.api.http.shards.cross_shard import note_range
 from fastkv.api.http.shards.ownership import require_slot
+from fastkv.api.json_reader import join_parts
 from fastkv.api.memory_costs import watch_bytes
 from fastkv.node.requests.watches import NOTIFICATION_BYTES
 from fastkv.service.requests.results import Event, Events, Failure
@@ -119,6 +121,9 @@ class WatchStream:
         self._waiting: deque[Events | Failure] | None = None
         """While large events are being encoded, the notifications that follow them."""
         self._waiting_bytes = 0
+        """The size of those, and of the large events."""
+        self._excess_bytes = 0
+        """By how much the unsent text of large events exceeds their size. The node allows only for the latter."""
         self.cancel_watch: Callable[[], None] = lambda: None
         """Cancels the watch on the node."""
 
@@ -137,10 +142,13 @@ class WatchStream:
 
     def unread_bytes(self) -> int:
         """Return the size of the notifications that the client has not read yet."""
-        return self._request.unsent_bytes + self._waiting_bytes
+        unsent_bytes = self._request.unsent_bytes
+        self._excess_bytes = min(self._excess_bytes, unsent_bytes)
+        return unsent_bytes - self._excess_bytes + self._waiting_bytes
 
     def _send_large(self, events: Events) -> None:
         waiting = self._waiting = deque()
+        self._waiting_bytes = events.nbytes
 
         def done(text: bytes | None) -> None:
             self._waiting, self._waiting_bytes = None, 0
@@ -149,6 +157,7 @@ class WatchStream:
             elif not self._request.finished:
                 self._request.position = b"%d" % events.revision
                 self._request.send(text)
+                self._excess_bytes += max(0, len(text) - events.nbytes)
                 for notification in waiting:
                     self.notify(notification)
 
@@ -233,15 +242,12 @@ class EventFormat:
             self._encoding[events.identity].append(done)
         else:
             self._encoding[events.identity] = [done]
-            run_in_slices(self._encode_and_report(events, with_prev, server))
+            run_in_slices(self._encode_and_report(events, with_prev, server), 1)
 
     def _encode_and_report(self, events: Events, with_prev: bool, server: ServerContext) -> Incremental[None]:
-        parts, text = [], None
+        text = None
         try:
-            for part in self._encode(events, with_prev, server):
-                parts.append(part)
-                yield
-            text = b"".join(parts)
+            text = yield from join_parts(self._encode(events, with_prev, server))
             self._latest = events, server, text
         except Exception:
             log.exception("internal error while encoding watch events")
@@ -253,7 +259,7 @@ class EventFormat:
         for event, following in pairwise(chain(events, [None])):
             assert event is not None, "only the last item is None"
             last = following is None or following.revision != event.revision
-            yield self.change(self._fields(event, with_prev, last, server), event.revision if last else None)
+            yield from self.change(self._fields(event, with_prev, last, server), event.revision if last else None)
 
     def _fields(self, event: Event, with_prev: bool, last: bool, server: ServerContext) -> dict[str, Any]:
         """Return the JSON fields of a change. `more` is set if further changes of the same revision follow."""
@@ -269,7 +275,7 @@ class EventFormat:
             fields["prev"] = None if prev is None else record_json(None, prev, server, with_value=with_value)
         return fields if last else {**fields, "more": True}
 
-    def change(self, fields: dict[str, Any], event_id: int | None) -> bytes:
+    def change(self, fields: dict[str, Any], event_id: int | None) -> Iterable[bytes]:
         """Encode one change. `event_id` is its revision if it is the last change of that revision, otherwise None."""
         raise NotImplementedError
 
@@ -287,8 +293,8 @@ class NdjsonFormat(EventFormat):
 
     content_type = NDJSON
 
-    def change(self, fields: dict[str, Any], event_id: int | None) -> bytes:
-        return json_body(fields)
+    def change(self, fields: dict[str, Any], event_id: int | None) -> Iterable[bytes]:
+        return chain(json_parts(fields), [b"\n"])
 
     def progress(self, revision: int) -> bytes:
         return json_body({"revision": revision})
@@ -303,21 +309,21 @@ class SseFormat(EventFormat):
     content_type = EVENTS
     preamble = RECONNECT
 
-    def change(self, fields: dict[str, Any], event_id: int | None) -> bytes:
-        return b"%bdata: %b\n" % (b"" if event_id is None else b"id: %d\n" % event_id, json_body(fields))
+    def change(self, fields: dict[str, Any], event_id: int | None) -> Iterable[bytes]:
+        return chain([b"data: " if event_id is None else b"id: %d\ndata: " % event_id], json_parts(fields), [b"\n\n"])
 
     def progress(self, revision: int) -> bytes:
         return b"id: %d\n\n" % revision
 
     def end(self, error: HttpError, event_id: int | None) -> bytes:
-        return b"event: end\n" + self.change(error.to_dict(), event_id)
+        return b"event: end\n" + b"".join(self.change(error.to_dict(), event_id))
 
 
 class EventSourceFormat(SseFormat):
     """Server-sent events with data in every block: Firefox and npm's `eventsource` ignore an `id` without data."""
 
     def progress(self, revision: int) -> bytes:
-        return b"event: progress\n" + self.change({"revision": revision}, revision)
+        return b"event: progress\n" + b"".join(self.change({"revision": revision}, revision))
 
 
 EVENT_SOURCE_FORMATS = EventSourceFormat(), EventSourceFormat(keys_only=True)

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 
+from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.errors import FastKVError
 from fastkv.model.shard_map import slot_of_range
@@ -15,15 +16,25 @@ def identity_of(request: Request) -> Identity:
     return Identity(request.caller, request.headers.get(b"authorization", b""))
 
 
+def spans_shards(context: Context, start: bytes, end: bytes) -> bool:
+    """Return whether other shards may have keys in this range too."""
+    return context.service.local_shard.is_partial and slot_of_range(start, end) is None
+
+
+def require_shard_name(context: Context, params: Params) -> None:
+    """Refuse a request of `Scope.NAMED` without the parameter `shard`, unless this cluster has all keys."""
+    service = context.service
+    if service.local_shard.is_partial and not params.text("shard"):
+        names = ", ".join(sorted(shard["name"] for shard in service.shards.summarize() if shard["slots"]))
+        each = names and f", and repeat it for each of {names}"
+        invalid(f"this request would cover only shard {service.local_shard.name}: add shard=NAME{each}")
+
+
 def note_range(context: Context, request: Request, finding: Finding, start: bytes, end: bytes | None) -> None:
     """Count a request for the report before the first split."""
-    if (trial := context.service.trial).record is None:
-        return
-    client = describe_client(format_address(request.connection.get_extra_info("peername")), request.caller.name)
-    if slot_of_range(start, end) is None:
+    if (trial := context.service.trial).record is not None:
+        client = describe_client(format_address(request.connection.get_extra_info("peername")), request.caller.name)
         trial.note_range(finding, start, end, client)
-    else:
-        trial.note(Finding.HTTP_KEY, f"{request.method.decode()} {request.path.decode()} {client}")
 
 
 def spawn[T](

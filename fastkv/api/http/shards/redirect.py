@@ -1,10 +1,9 @@
-"""Redirects a request to the shard that has its key, or marks a response that covers only one shard."""
+"""Redirects a request to the shard that has its key."""
 
 from urllib.parse import quote_from_bytes
 
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import NO_STORE, RETRY_AFTER, HttpError
-from fastkv.model.shard_map import slot_of_range
 from fastkv.service.node_service import NodeService
 from fastkv.wire.shards import moved_slot
 
@@ -28,11 +27,3 @@ def redirect(service: NodeService, request: Request, error: HttpError) -> None:
         service.kv.confirm(request.callback(respond))
     else:
         respond(request, None)
-
-
-def coverage(service: NodeService, start: bytes, end: bytes) -> dict[str, object]:
-    """Return the fields `shard` and `partial` if other shards may have keys in this range too."""
-    local = service.local_shard
-    if local.slots is None or not local.slots.is_partial or slot_of_range(start, end) is not None:
-        return {}
-    return {"shard": local.name, "partial": True}

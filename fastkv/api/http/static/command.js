@@ -46,7 +46,7 @@ export class CommandView {
   configure({ database_limit: limit, console_writes: writes }) {
     const shards = servingShards().map(({ name }) => name);
     offer($('command-db'), [...Array(limit).keys()].map(String));
-    offer($('command-shard'), shards);
+    offer($('command-shard'), ['', ...shards], 'all');
     $('command-shard-label').hidden = shards.length < 2;
     setText($('command-mode'), writes ? '' : 'read-only: console.writes is off');
   }
@@ -135,7 +135,7 @@ export class CommandView {
  * @param {string} shard
  */
 function describeFlush(name, db, shard) {
-  const where = shard && ` on shard ${shard}`;
+  const where = shard ? ` on shard ${shard}` : servingShards().length > 1 ? ' on all shards' : '';
   if (/^flushall\b/.test(name)) return `Delete all keys of all databases${where}?`;
   if (/^flushdb\b/.test(name)) return `Delete all keys of database ${db}${where}?`;
   return /^(function|script) flush$/.test(name) ? `Delete all ${name.split(' ')[0]}s${where}?` : '';
@@ -171,7 +171,9 @@ function addRow(place, line) {
 /**
  * @param {HTMLSelectElement} select
  * @param {string[]} values
+ * @param {string} emptyLabel the text for the empty value
  */
-function offer(select, values) {
-  reconcile(select, values, String, (value) => el('option', { value }), setText);
+function offer(select, values, emptyLabel = '') {
+  const label = (/** @type {HTMLElement} */ option, /** @type {string} */ value) => setText(option, value || emptyLabel);
+  reconcile(select, values, String, (value) => el('option', { value }), label);
 }

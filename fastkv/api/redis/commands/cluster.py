@@ -278,7 +278,6 @@ def _on_cluster_port(name: str, arity: int, spec: Spec, handler: SessionHandler)
         if not session.info.on_cluster_port:
             raise CommandError(DISABLED)
         if name in ("cluster|slots", "cluster|shards", "cluster|nodes"):
-            session.service.trial.note_slot_reader(session.info.host)
             await wait_for_agreement(session)
         return await handler(session, arguments)
 

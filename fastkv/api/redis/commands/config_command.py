@@ -102,7 +102,8 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
             if value.translate(None, EVENT_CLASSES):
                 raise _invalid(shown, f"Invalid event class character. Use '{EVENT_CLASSES.decode()}'.")
         elif shown == "timeout":        # anyone may confirm its value, as libraries do when they start
-            if (seconds := _parse_timeout(value)) != values[shown] or session.caller.has_permission("members"):
+            may_set = session.caller.has_permission("members") and not session.has_other_shards
+            if (seconds := _parse_timeout(value)) != values[shown] or may_set:
                 live[LIVE_SETTINGS[shown]] = seconds
         elif shown in LIVE_SETTINGS:
             live[LIVE_SETTINGS[shown]] = _parse_live(shown, printable(value.lower()))
@@ -158,6 +159,12 @@ async def _set_quota(session: Session, changes: Mapping[str, object]) -> None:
 
 
 async def _administer(session: Session, request: dict[str, Any]) -> dict[str, Any]:
+    if session.has_other_shards:
+        command = "quota set" if request["do"] == "quota" else "config set"
+        raise CommandError(
+            f"ERR CONFIG SET would change only shard {session.service.shards.name}; "
+            f"use `fastkv {command} --shard NAME` or the cluster port for each shard", Status.SHARDED.name,
+        )  # fmt: skip
     result: asyncio.Future[tuple[int, dict[str, Any]]] = asyncio.get_running_loop().create_future()
     session.service.admin(session.caller, request, lambda *reply: None if result.done() else result.set_result(reply))
     async with session.timeout(Status.OUTCOME_UNKNOWN):

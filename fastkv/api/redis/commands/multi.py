@@ -8,7 +8,8 @@ watched. Session commands, such as PUBLISH, run after the transaction has commit
 In a transaction with a script, the engine also executes PUBLISH, so that all messages keep their order.
 
 As in Redis Cluster, a shard checks the slot of each command when it is queued, and that of the whole queue at EXEC.
-Watched keys may be in any of its slots, and count as changed once their slot has moved.
+Watched keys may be in any of its slots, and count as changed once their slot has moved. For a client that is served all
+shards, WATCH and EXEC go to the shard of their keys, which must be the same.
 
 Clients send a whole transaction before they read a reply. So any command rejected between WATCH and EXEC makes EXEC
 fail.
@@ -25,18 +26,23 @@ from fastkv._core.redis.declarations.key_specs import NO_KEYS
 from fastkv._core.redis.encoding.argument_list import Arguments
 from fastkv._core.redis.encoding.requests import decode_list
 from fastkv._core.redis.errors import CROSS_SLOT, DISCARDED
+from fastkv.api.redis.all_shards.table import check_transaction, needs_all_shards
 from fastkv.api.redis.command_table import Command, find, with_session
-from fastkv.api.redis.commands import tracking
+from fastkv.api.redis.commands import many_slots, tracking
 from fastkv.api.redis.commands.cluster import is_primary, redirect_watch
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
+from fastkv.api.redis.messaging.across_shards import prepare_messages
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import Session
 from fastkv.api.redis.topology.slots import wait_for_subscribers
 from fastkv.api.redis.watched_keys import WatchedKeys
-from fastkv.service.requests.command_request import CommandRequest
+from fastkv.codec import escape_bytes
+from fastkv.model.shard_map import slot_of
+from fastkv.service.requests.command_request import NO_SLOT, CommandRequest
 from fastkv.service.requests.slices import SMALL_STEPS, pause
+from fastkv.service.shards.trial import MAX_KEY_EXCERPT_BYTES, Finding, describe_client
 
 QUEUED = SimpleString("QUEUED")
 
@@ -63,14 +69,15 @@ def check_command_slot(session: Session, command: Command, arguments: list[bytes
     """Return the slot of a command, for `queue`. Raise CommandError unless this shard serves it."""
     keys = NO_KEYS if session.service.local_shard.slots is None else command.routing_keys
     slot = declared_slot(keys, Arguments(arguments if keys is not NO_KEYS else ()))
-    _require_slot(session, slot)
+    if session.queue.is_open or not session.spans_shards or command.name not in many_slots.NAMES:
+        _require_slot(session, slot)
     return slot
 
 
 def _require_slot(session: Session, slot: int) -> None:
     slots = session.service.local_shard.slots
     status = Status.OK if slots is None else Status(slots.status(slot))
-    if status != Status.OK:
+    if status != Status.OK and not (status == Status.MOVED and session.spans_shards):
         text = CROSS_SLOT if status == Status.CROSS_SLOT else session.service.shards.redis_error(slot)
         raise CommandError(text.decode(), status.name)
 
@@ -80,6 +87,7 @@ def queue(session: Session, command: Command, arguments: list[bytes], slot: int)
     if command.permission:      # as in Redis, the whole transaction then fails
         session.require_permission(command.permission)
     if command.in_engine:
+        check_transaction(session, command)
         session.require_db()
     if problem := session.queue.exceeded_limit(sum(map(len, arguments)), len(arguments)):
         raise CommandError(f"ERR {problem.decode()}")
@@ -138,9 +146,12 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     session.watched.is_incomplete |= session.state.db_unknown
     db = session.require_db()
-    await redirect_watch(session, arguments[0])
+    slot = slot_of(arguments[0]) if session.spans_shards else NO_SLOT
+    if slot == NO_SLOT:
+        await redirect_watch(session, arguments[0])
     await session.watched.add(db, arguments, session.service.request_limits)
-    reply = to_reply(await session.read(CommandRequest([[b"watch", *arguments]], db)))
+    reply = to_reply(await session.read(CommandRequest([[b"watch", *arguments]], db, slot=slot)))
+    session.watched.slots |= {slot} - {NO_SLOT}
     await session.watched.confirm(db, arguments, int(reply[1:]))
     return OK
 
@@ -157,8 +168,10 @@ async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
         raise CommandError("ERR EXEC without MULTI")
     commands, watched = session.queue.commands(), session.watched
     has_failed, changes_db = session.queue.has_failed, session.queue.db not in (-1, session.state.db)
+    slot = session.queue.slot
     try:
-        _require_slot(session, session.queue.slot)
+        _require_slot(session, slot)
+        shard_slot = _choose_slot(session, slot, watched.slots)
     except CommandError as error:
         raise aborted(error) from None
     finally:
@@ -172,13 +185,35 @@ async def execute(session: Session, table: Mapping[bytes, Command]) -> Reply:
         steps.append(Step(command, arguments, in_engine or command.name == "select", not in_engine))
         if len(steps) % SMALL_STEPS == 0:
             await pause()
+    if session.service.trial.record is not None:
+        await _note_for_trial(session, distinct.values(), slot, watched)
     with tracking.changing(session) if distinct.keys() & {"client|caching", "client|tracking"} else nullcontext():
-        return await _run(session, steps, distinct.values(), watched, changes_db=changes_db)
+        return await _run(session, steps, distinct.values(), watched, shard_slot, changes_db=changes_db)
+
+
+def _choose_slot(session: Session, queued: int, watched: set[int]) -> int:
+    """Return the slot that selects the shard of a transaction. Raise CommandError if it would need several shards."""
+    slots = (watched | {queued}) - {NO_SLOT}
+    if len(slots) > 1 and not session.service.routed_commands.have_one_owner(session.identity, slots):
+        raise CommandError(CROSS_SLOT.decode(), Status.CROSS_SLOT.name)
+    return min(watched, default=NO_SLOT) if queued == NO_SLOT else queued
+
+
+async def _note_for_trial(session: Session, commands: Collection[Command], slot: int, watched: WatchedKeys) -> None:
+    """Count a transaction that a split would break. `slot` is that of its commands, or negative if they have no key."""
+    trial, client = session.service.trial, describe_client(session.info.peer, session.caller.name)
+    for command in filter(needs_all_shards, commands):
+        trial.note(Finding.REDIS_ALL_KEYS, f"{command.name.upper()} in MULTI {client}")
+    if (key := await watched.find_in_other_slot(slot)) is not None:
+        trial.note(Finding.REDIS_WATCH, f"WATCH '{escape_bytes(key[:MAX_KEY_EXCERPT_BYTES])}' {client}")
 
 
 async def _run(
-    session: Session, steps: list[Step], distinct: Collection[Command], watched: WatchedKeys, *, changes_db: bool
-) -> Reply:
+    session: Session, steps: list[Step], distinct: Collection[Command], watched: WatchedKeys, slot: int, *,
+    changes_db: bool,
+) -> Reply:  # fmt: skip
+    for command in distinct:        # the only shard may have split since they were queued
+        check_transaction(session, command)
     has_script = any(each.may_publish for each in distinct)
     if has_script:
         steps = [_publish_in_engine(session, step) for step in steps]
@@ -189,10 +224,13 @@ async def _run(
             if any(each.name == "spublish" for each in distinct):
                 await wait_for_subscribers(session)
             if has_session_commands:
-                await session.confirm_permissions()
+                messages = [step for step in steps if step.on_session and step.command.publishes]
+                channels = {(step.arguments[1], step.command.name == "spublish") for step in messages}
+                await prepare_messages(session, channels)
                 if not has_script and any(each.publishes for each in distinct):
                     await session.order_publish()
-            encoded = await _run_in_engine(session, steps, watched, writes=any(each.writes for each in distinct))
+            writes = any(each.writes for each in distinct)
+            encoded = await _run_in_engine(session, steps, watched, slot, writes=writes)
     except CommandError as error:
         if error.code == Status.PRECONDITION_FAILED.name:
             return NULL_ARRAY
@@ -217,13 +255,16 @@ def _publish_in_engine(session: Session, step: Step) -> Step:
     return step._replace(in_engine=True, on_session=False)
 
 
-async def _run_in_engine(session: Session, steps: Sequence[Step], watched: WatchedKeys, *, writes: bool) -> list[bytes]:
+async def _run_in_engine(
+    session: Session, steps: Sequence[Step], watched: WatchedKeys, slot: int, *, writes: bool
+) -> list[bytes]:
     """Execute the transaction, and return the encoded replies of the engine's commands."""
     if not watched and all(step.on_session for step in steps):
         return []
     commands = [step.arguments for step in steps if step.in_engine]
     watches = await watched.take()
-    request = CommandRequest(commands, session.state.db, session.state.protocol, watches, tracking=session.tracking)
+    state = session.state
+    request = CommandRequest(commands, state.db, state.protocol, watches, tracking=session.tracking, slot=slot)
     if writes:
         reply = await session.write(request._replace(ticket=session.connection.take_ticket(commands)))
     else:

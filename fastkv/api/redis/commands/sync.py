@@ -7,6 +7,8 @@ the second mark.
 A replica would expect the later changes too, and would silently serve a frozen copy. SYNC therefore requires the
 client to declare that it wants only the file. `redis-cli --cluster backup` declares nothing, whereas a replica
 declares its capabilities, so the cluster port also accepts SYNC without REPLCONF.
+
+A file has one shard, which must not pass for the store. So the ordinary port sends it only to fastkv's command line.
 """
 
 import asyncio
@@ -28,6 +30,7 @@ from fastkv.rdb.lost_keys import INVENTORY_OPTION, LOST_KEYS_OPTION, Divergence
 from fastkv.rdb.target import normalize_target, parse_target
 from fastkv.service.requests.slices import pause
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
+from fastkv.wire.resp import ONE_SHARD_CAPABILITY
 
 log = logging.getLogger(__name__)
 
@@ -38,6 +41,10 @@ POLL_S = 0.002
 TARGET = b"fastkv-target"
 CAPABILITIES = {b"eof": {b"eof": "1"}, b"fastkv-valkey": {TARGET: "valkey-9.1"}}
 """The options that each capability sets. As in Redis, any other is ignored. `export` of 0.6 sends the second."""
+ONE_OF_MANY = (
+    "ERR SYNC would return only one of the shards; use this release's `fastkv export --format rdb`, or "
+    "`redis-cli --cluster backup` on the cluster port"
+)
 NO_FIELD_TTLS = (
     "ERR hashes have fields with a TTL, which {target} cannot load; choose a target from redis-7.4 or valkey-9.0 on, "
     "or remove the TTLs with HPERSIST"
@@ -58,6 +65,7 @@ async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
             session.info.sync_options[option] = "1" if value == b"1" else ""
         elif option == b"capa":
             session.info.sync_options |= CAPABILITIES.get(value.lower(), {})
+            session.info.is_for_one_shard |= value == ONE_SHARD_CAPABILITY
         elif option == TARGET:
             try:
                 session.info.sync_options[option] = normalize_target(printable(value))
@@ -80,6 +88,8 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
     is_cluster_backup = session.info.on_cluster_port and not session.info.sync_options
     if not is_cluster_backup and not all(map(session.info.sync_options.get, (b"rdb-only", b"eof"))):
         raise CommandError(NO_REPLICAS)
+    if session.has_other_shards:
+        raise CommandError(ONE_OF_MANY)
     if session.subscriber.count:
         raise CommandError("ERR SYNC is not allowed on a connection with subscriptions; unsubscribe first")
     backups = session.clients.backups

@@ -56,6 +56,8 @@ async def tracking(session: Session, arguments: Sequence[bytes]) -> Reply:
     mode = _choose_mode(flags, session.tracker)
     _check_size(session, [*tracker.prefixes, *prefixes])
     _check_overlap(prefixes, tracker.prefixes)
+    if session.spans_shards and tracker.mode is TrackingMode.OFF and not tracker.is_changing:
+        await session.clients.invalidations.follow_shards(tracker)
     if mode is TrackingMode.BROADCAST:
         tracker.prefixes = tuple(sorted(dict.fromkeys([*tracker.prefixes, *(prefixes or [b""])])))
     tracker.mode, tracker.redirect, tracker.no_loop = mode, redirect, b"noloop" in flags

@@ -5,7 +5,8 @@ commands. Any other change is reported as `set`, `del` or `expired`.
 
 Notifications are always on, because they cost nothing without subscribers. A subscription is a watch on this node for
 each database that its name covers, limited to the keys and events that it covers. If a watch ends, the connection is
-closed, so that the client reconnects and subscribes again.
+closed, so that the client reconnects and subscribes again. The watches also check the permissions for the notifications
+of other shards, which `remote_notifications` passes on.
 """
 
 import asyncio
@@ -16,21 +17,18 @@ from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.helpers.glob import literal_prefix
 from fastkv._core.state.changes.key_events import EVENT_NAMES
-from fastkv._core.state.shards.slots import Slots
 from fastkv.api.memory_costs import watch_bytes
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matches
+from fastkv.api.redis.messaging.remote_notifications import KEYEVENT_PREFIX, KEYSPACE_PREFIX, messages_of
 from fastkv.api.redis.replies import CommandError
 from fastkv.api.redis.session import Session
-from fastkv.codec import escape_bytes
 from fastkv.service.requests.results import Events, Failure
-from fastkv.service.shards.trial import Finding, describe_client
+from fastkv.service.shards.change_log import own_changes
 from fastkv.wire.requests import Watch
 
 NOTIFICATION_PREFIX = b"__key"
 """The prefix that a channel or pattern needs to receive notifications. `PSUBSCRIBE *` does not receive them."""
-KEYSPACE_PREFIX = b"__keyspace@%d__:"
-KEYEVENT_PREFIX = b"__keyevent@%d__:"
 EVENT_BITS = {word: 1 << event if event < 64 else 1 for event, word in EVENT_NAMES.items()}
 ALL_EVENTS = sum(set(EVENT_BITS.values()))
 
@@ -67,6 +65,8 @@ class KeyspaceSubscription:
         self._active = False
         self._cancels: list[Callable[[], None]] = []
         self._memory_bytes = 0
+        self.remote_starts: dict[str, int] | None = None
+        """The revision of each other shard at which it has started, once that is known."""
 
     async def watch(self) -> None:
         """Start the watches. Raise CommandError if the user may not read the keys or there are too many watches.
@@ -78,9 +78,10 @@ class KeyspaceSubscription:
             if isinstance(result := await started, Failure):
                 raise error_for_status(result.status, result.message)
         session = self._session
-        if session.service.trial.record is not None and self._cancels:
-            client = describe_client(session.info.peer, session.caller.name)
-            session.service.trial.note(Finding.REDIS_NOTIFICATIONS, f"{escape_bytes(self._name[:64])} {client}")
+        if self._cancels and not session.info.is_for_one_shard:     # a cluster may become a shard later
+            remote = session.clients.remote_notifications
+            self._cancels.append(remote.add(self, self._name, by_pattern=self._by_pattern))
+            self.remote_starts = await remote.current_revisions()
 
     def _start(self, request: Watch) -> asyncio.Future[Events | Failure]:
         session = self._session
@@ -90,12 +91,11 @@ class KeyspaceSubscription:
             if not started.done():
                 started.set_result(result)
             elif isinstance(result, Failure):
-                session.subscriber.drop(f"its keyspace notifications ended with {Status(result.status).name}")
-            elif self._active:
-                try:
-                    self._notify(result)
-                except CommandError as error:
-                    session.subscriber.drop(str(error))
+                self.drop(f"its keyspace notifications ended with {Status(result.status).name}")
+            else:
+                for change in own_changes(result, session.service.local_shard.slots):
+                    for channel, message in messages_of(change):
+                        self.send(channel, message)
 
         # Report nothing as unread: `Subscriber.push` applies the limit for subscribers, which is higher than a watch's.
         self._cancels.append(session.service.kv.watch(session.caller, request, notify, lambda: 0))
@@ -116,17 +116,16 @@ class KeyspaceSubscription:
         self._session.subscriber.notification_bytes -= self._memory_bytes
         self._cancels, self._memory_bytes = [], 0
 
-    def _notify(self, events: Events) -> None:
-        for channel, message in _messages(events, self._session.service.local_shard.slots):
-            if self._matches(channel):
+    def send(self, channel: bytes, message: bytes) -> None:
+        """Send a notification, if the subscription is active and covers its channel."""
+        try:
+            if self._active and self._matches(channel):
                 head = (b"pmessage", self._name) if self._by_pattern else (b"message",)
                 self._session.subscriber.send(*head, channel, message)
+        except CommandError as error:
+            self._active = False
+            self.drop(str(error))
 
-
-def _messages(events: Events, slots: Slots | None) -> Iterator[tuple[bytes, bytes]]:
-    for event, db, key in events.notifications():
-        if slots is not None and not slots.serves(key):     # it has expired before the sweep
-            continue
-        word = EVENT_NAMES[event]
-        yield KEYSPACE_PREFIX % db + key, word
-        yield KEYEVENT_PREFIX % db + word, key
+    def drop(self, reason: str) -> None:
+        """Close the connection, because it misses notifications."""
+        self._session.subscriber.drop(reason)

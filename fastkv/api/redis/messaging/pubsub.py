@@ -2,7 +2,7 @@
 
 Publishing requires write permission, and subscribing read permission, on the channel or on the key of that name in
 database 0. Channels themselves belong to no database.
-Shard channels have their own names and commands, and belong to a hash slot. Other messages reach all shards.
+Shard channels have their own names and commands, and belong to a hash slot; see `across_shards` for the exceptions.
 See `keyspace_notifications` for the channels that report changes to keys.
 """
 
@@ -25,15 +25,16 @@ from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import ReplyBudget, check_held
-from fastkv.api.redis.messaging import tracker
+from fastkv.api.redis.messaging import across_shards, tracker
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.messaging.subscriber import subscription_bytes
-from fastkv.api.redis.messaging.subscriber_counts import PeerCounts
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
-from fastkv.api.redis.session import Session
+from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.api.redis.topology.sentinel_events import EVENT_NAMES
-from fastkv.api.redis.topology.slots import check_slot, wait_for_subscribers
+from fastkv.api.redis.topology.slots import wait_for_subscribers
+from fastkv.service.access.principal import Caller
+from fastkv.service.node_service import NodeService
 from fastkv.service.requests.slices import SMALL_STEPS, in_chunks, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 
@@ -64,11 +65,16 @@ def may_subscribe(grants: Grants | None, name: bytes, kind: SubscriptionKind, da
     return grants.covers_channels(KeyAccess.READS, start, end)
 
 
+async def wait_for_links(service: NodeService) -> None:
+    """Wait until no link is congested."""
+    # Transports have no callback for a shrinking buffer.
+    while service.should_delay_publish():  # noqa: ASYNC110
+        await asyncio.sleep(BACKPRESSURE_POLL_S)
+
+
 async def _wait_for_links(session: Session) -> None:
     async with session.timeout(Status.TIMEOUT):
-        # Transports have no callback for a shrinking buffer.
-        while session.service.should_delay_publish():  # noqa: ASYNC110
-            await asyncio.sleep(BACKPRESSURE_POLL_S)
+        await wait_for_links(session.service)
 
 
 async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -83,7 +89,7 @@ async def spublish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SPUBLISH channel message: send a message to a shard channel on all nodes. Return the number of receivers."""
     if not session.command.in_exec:
         await wait_for_subscribers(session)
-    check_slot(session, arguments[:1])
+    across_shards.check_shard_channels(session, arguments[:1])
     return await _publish(session, arguments[0], arguments[1], sharded=True)
 
 
@@ -91,19 +97,19 @@ async def _publish(session: Session, channel: bytes, message: bytes, *, sharded:
     if not session.command.in_exec:     # EXEC confirms once for all its commands
         with session.shared_deadline():
             await session.order_publish()
-            await session.confirm_permissions()
+            await across_shards.prepare_messages(session, [(channel, sharded)])
             if session.service.should_delay_publish():      # last, because one read round releases many publishers
                 await _wait_for_links(session)
     session.state.route = MessageRoute.BY_LINKS
-    return send(session, channel, message, sharded)
+    remote = session.command.receivers
+    return send(session, channel, message, sharded) + (remote.counts[channel, sharded] if remote else 0)
 
 
 def send(session: Session, channel: bytes, message: bytes, sharded: bool = False) -> int:
     """Send a message whose turn has come, and return the number of receivers. Raise CommandError if it is denied."""
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
     session.service.publish(channel, message, session.state.publish_after, sharded=sharded)
-    if not sharded:
-        session.service.topology.publish(channel, message)
+    session.service.topology.publish(channel, message, sharded, to_all=sharded and across_shards.has_any_slot(session))
     local = session.clients.channels.deliver_local(channel, message, sharded)
     return local + session.clients.counts.remote_receiver_count(channel, sharded)
 
@@ -176,12 +182,14 @@ async def _new_names(session: Session, names: Sequence[bytes], kind: Subscriptio
 
 async def _subscribe(session: Session, names: Sequence[bytes], kind: SubscriptionKind) -> Reply:
     subscribed = session.subscriber.names[kind]
+    if kind == SHARD_CHANNEL:
+        await across_shards.expect_shard_messages(session)
     if new := await _new_names(session, names, kind):
         await session.clients.script_messages.skip_old()
     prepared = await _prepare(session, new, kind)
     if kind == SHARD_CHANNEL:
         async for chunk in in_chunks(names):
-            check_slot(session, [names[0], *chunk])
+            across_shards.check_shard_channels(session, [names[0], *chunk])
     start = session.clients.script_messages.starts.begin() if new else None
 
     def subscribe_each() -> Iterator[Reply]:
@@ -276,18 +284,18 @@ async def _list_channels(session: Session, arguments: Sequence[bytes], kind: Sub
     return await matching(arguments[0], names) if arguments else names
 
 
-async def _fetch_counts(session: Session) -> list[PeerCounts]:
-    await _wait_for_links(session)      # a node that has just started would leave all others out
-    return await session.clients.counts.fetch()
-
-
 async def _visible(session: Session, kind: SubscriptionKind) -> list[bytes]:
+    await _wait_for_links(session)      # a node that has just started would leave all others out
+    return await visible_names(session.clients, session.caller, kind)
+
+
+async def visible_names(clients: ClientRegistry, caller: Caller, kind: SubscriptionKind) -> list[bytes]:
     """Return the distinct names on all reachable nodes that have a subscriber, and that the user may subscribe to."""
-    remote = [peer.names(kind) for peer in await _fetch_counts(session)]
+    remote = [peer.names(kind) for peer in await clients.counts.fetch()]
     found: dict[bytes, None] = {}
-    for name in list(chain(session.clients.channels.names(kind), *remote)):
+    for name in list(chain(clients.channels.names(kind), *remote)):
         await pause()
-        if may_subscribe(session.caller.grants, name, kind, session.service.config.limits.databases):
+        if may_subscribe(caller.grants, name, kind, clients.service.config.limits.databases):
             found[name] = None
     return list(found)
 
@@ -303,7 +311,8 @@ async def shard_numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _count_subscribers(session: Session, arguments: Sequence[bytes], kind: SubscriptionKind) -> Reply:
-    remote = await _fetch_counts(session)
+    await _wait_for_links(session)
+    remote = await session.clients.counts.fetch()
 
     def subscriber_count(name: bytes) -> int:
         if not may_subscribe(session.caller.grants, name, kind, session.service.config.limits.databases):

@@ -15,6 +15,7 @@ from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv._core.redis.encoding.requests import ClientFlag
 from fastkv._core.state.changes.changed_keys import find_prefix
 from fastkv.api.memory_costs import strings_bytes
+from fastkv.api.redis.client_info import ClientInfo
 from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.access.principal import Caller
@@ -40,6 +41,7 @@ class Client(Protocol):
     """A session."""
 
     id: int
+    info: ClientInfo
     connection: RedisConnection
     state: ClientState
     subscriber: Subscriber

@@ -7,8 +7,11 @@ message waits until all nodes know the new owner, and the new owner's SPUBLISH w
 import asyncio
 from functools import partial
 
+from fastkv._core.redis.connection.client_state import FastPath
 from fastkv._core.state.shards.slots import Slots
+from fastkv.api.redis.messaging.across_shards import has_any_slot
 from fastkv.api.redis.messaging.pubsub_registry import SHARD_CHANNEL
+from fastkv.api.redis.messaging.subscriber import Subscriber
 from fastkv.api.redis.session import ClientRegistry
 from fastkv.model.shard_map import missing_slots, slot_of
 from fastkv.service.shards.announcer import WAIT_S
@@ -40,6 +43,9 @@ class SlotFollower:
         self._slots = new
         if new is None:
             return
+        if old is None:
+            for session in self._clients.sessions.values():
+                session.state.fast_path = FastPath.OFF      # until it has chosen the commands that cover all shards
         if new.is_standby:
             self._clients.may_spublish.clear()
         elif old is not None and old.is_standby:
@@ -60,7 +66,7 @@ class SlotFollower:
         if self._leaving is not None:
             self._leaving.cancel()
         moved = 0
-        for name in self._clients.channels.names(SHARD_CHANNEL):
+        for name in {name for each in self._bound_subscribers() for name in each.names[SHARD_CHANNEL]}:
             if not slots.serves(name):
                 moved |= 1 << slot_of(name)
         local.is_unsubscribing = moved != 0
@@ -68,6 +74,10 @@ class SlotFollower:
             moved |= slots.record.released
         if moved:
             self._leaving = self._clients.service.peers.spawn(self._leave(moved))
+
+    def _bound_subscribers(self) -> list[Subscriber]:
+        """Return the subscribers that receive only the shard channels of this shard's slots."""
+        return [session.subscriber for session in self._clients.sessions.values() if not has_any_slot(session)]
 
     async def _leave(self, moved: int) -> None:
         local = self._local
@@ -80,7 +90,7 @@ class SlotFollower:
     def _unsubscribe_moved(self) -> None:
         if (slots := self._slots) is None:
             return
-        for subscriber in [session.subscriber for session in self._clients.sessions.values()]:
+        for subscriber in self._bound_subscribers():
             for name in [name for name in subscriber.names[SHARD_CHANNEL] if not slots.serves(name)]:
                 subscriber.unsubscribe(name, SHARD_CHANNEL)
                 subscriber.send(b"sunsubscribe", name, len(subscriber.names[SHARD_CHANNEL]))

@@ -1,12 +1,26 @@
-"""The rules for a connection that a proxy shares among its clients. tests/shards/ runs the real Envoy."""
+"""The rules for a connection that a proxy shares among its clients, and the refusal of its login in version 12."""
 
 import pytest
 
 from fastkv._core.frontend import rate_limit
 from fastkv.api.redis.commands.multi import after_rejection
+from fastkv.service.access import authentication
 from tests.api.redis.client import OK, Client
 from tests.api.redis.served import PASSWORD, Served
 from tests.framework.cluster import eventually
+
+PINNED = 11
+
+
+@pytest.fixture
+def served(share) -> Served:
+    return share(version=PINNED)
+
+
+@pytest.fixture
+def secured(share, monkeypatch) -> Served:
+    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+    return share(version=PINNED, auth={"enabled": True})
 
 
 @pytest.fixture
@@ -60,7 +74,7 @@ def test_a_failed_login_makes_the_proxy_connect_again(secured: Served) -> None:
 
 def test_a_login_over_the_rate_limit_makes_the_proxy_connect_again(serve, monkeypatch) -> None:
     monkeypatch.setattr(rate_limit, "PLACE_TIMEOUT_S", 0.01)
-    served = serve(limits={"address_requests_in_flight": 1})
+    served = serve(version=PINNED, limits={"address_requests_in_flight": 1})
     blocked = served.connect()
     client = served.connect()
     blocked.send("blpop list 0")
@@ -68,3 +82,13 @@ def test_a_login_over_the_rate_limit_makes_the_proxy_connect_again(serve, monkey
     client.send(("auth", "proxy\tdefault", "any"), "select 1")
     assert "rate limit" in str(client.answer())
     assert client.ended()
+
+
+@pytest.mark.parametrize("login", [("auth",), ("hello", "3", "auth")])
+def test_a_refused_login_does_not_continue_as_the_default_user(share, login: tuple[str, ...]) -> None:
+    finalized = share()
+    client = finalized.connect()
+    client.send((*login, "proxy\tdefault", "any"), "set k v", "select 1", "set k v")
+    assert "connect the clients to the ordinary Redis port" in str(client.answer())
+    assert client.ended()
+    assert finalized.connect().replies("exists k", "select 1", "exists k") == [0, OK, 0]

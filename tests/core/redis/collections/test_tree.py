@@ -109,7 +109,7 @@ def test_keyed_operations_agree_with_a_sorted_list(seed, max_items):
             del model[start:stop]
         assert tree.count == len(model)
         if step % 300 == 0:
-            assert tree.keys(0, tree.count) == [key for key, _ in model]
+            assert tree.items(0, tree.count)[::2] == [key for key, _ in model]
             assert stored.decode() == model
     stored.tree.delete_range(0, len(model))
     assert (stored.decode(), stored.records) == ([], {})
@@ -133,12 +133,38 @@ def test_positional_operations_agree_with_a_list(seed, max_items):
             model[at] = value
         else:
             start, stop = random_range(rng, len(model), 500 if rng.random() < 0.03 else 3)
-            assert tree.values(start, stop) == model[start:stop]
+            assert tree.items(start, stop)[1::2] == model[start:stop]
             tree.delete_range(start, stop)
             del model[start:stop]
         if step % 300 == 0:
             assert stored.decode() == [(b"", value) for value in model]
     assert stored.tree.items(0, len(model))[1::2] == model
+
+
+@pytest.mark.parametrize("max_items", [8, 128])
+@pytest.mark.parametrize("seed", range(2))
+def test_edits_through_the_pool_write_the_same_pages_as_single_edits(seed, max_items):
+    """Page numbers outgrow the pool, so nodes are evicted, also while they are on a path."""
+    rng, pooled, single = random.Random(seed), Stored(max_items), Stored(max_items)
+    for step in range(8000):
+        key, value, is_added = random_key(rng), rng.randbytes(rng.choice([0, 30, 700])), step % 4000 < 2500
+        start, stop = random_range(rng, pooled.tree.count, 40 if rng.random() < 0.02 else 1)
+        for tree in (pooled.tree, single.tree):
+            tree.put(key, value) if is_added else tree.delete_range(start, stop)
+        open_tree(single.store, 1, b"").flush(ROOM)         # drops the pool, and leaves the root where it is
+        if step % 500 == 499:
+            assert (pooled.tree.flush(ROOM), pooled.records) == (single.tree.flush(ROOM), single.records)
+
+
+def test_many_edits_of_a_page_write_it_once():
+    stored = Stored()
+    for number in range(5000):
+        stored.tree.put(b"%08d" % number, b"old")
+    tree, before = stored.reopen(), dict(stored.records)
+    for number in range(5000):
+        tree.put(b"%08d" % number, b"new")
+    assert sum(page != before[key] for key, page in stored.records.items()) == 1       # before the pool was needed
+    assert {value for _, value in stored.decode()} == {b"new"}
 
 
 @pytest.mark.parametrize("at_front", [False, True])
@@ -187,7 +213,7 @@ def test_a_damaged_page_is_an_error_or_changes_only_contents():
         key = rng.choice(nodes)
         page, at = intact[key], rng.randrange(len(intact[key]))
         stored.records[key] = page[:at] + rng.choice([b"", rng.randbytes(1) + page[at + 1 :]])
-        tree = open_tree(stored.store, 0, stored.root)
+        tree = stored.reopen()
         try:
             tree.get(random_key(rng))
             assert len(tree.items(0, count)) == 2 * count

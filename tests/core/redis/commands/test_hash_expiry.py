@@ -8,11 +8,10 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from tests.api.redis.real_redis import REDIS_8, RealRedis, installed
-from tests.core.redis.differential import DATABASES, Comparison, events_in, parse, unordered, unordered_pairs
+from tests.core.redis.differential import DATABASES, Comparison, events_in, parse
+from tests.core.redis.generators.hash_expiry import FIELDS, NORMALISE, command_of_7_4, random_command
 from tests.core.redis.local import LaggingEngine, LocalEngine, single_entry
 from tests.seeds import seeds
-
-FIELDS = ["a", "b", "c", "d", "long" * 100]
 
 
 def values(reply):
@@ -101,39 +100,10 @@ def test_fields_expire_as_in_a_model_with_entries_in_flight(seed):
     assert redis.table.key_count <= 1
 
 
-def random_command(rng):
-    key, other = rng.choices("hij", k=2)
-    names = rng.sample(FIELDS, rng.randint(1, 3))
-    count = len(names) if rng.random() < 0.9 else rng.choice([0, "x", len(names) + 1])
-    fields, pairs = ["fields", count, *names], [word for name in names for word in (name, rng.randrange(9))]
-    at_ms = rng.choice([4 * 10**12 + 700 * rng.randrange(5)] * 12 + [0, 1000, -1, 1 << 46])
-    expiry = rng.choice([[], ["pxat", at_ms], ["exat", at_ms // 1000]])
-    condition = rng.choice([[], [], ["nx"], ["XX"], ["gt"], ["lt"], ["nx", "gt"], ["other"]])
-    return rng.choice([
-        *[["hset", key, *pairs], ["hpexpireat", key, at_ms, *condition, *fields], ["hpexpiretime", key, *fields]] * 3,
-        ["hexpireat", key, at_ms // 1000, *fields, *condition], ["hexpiretime", key, *fields],
-        [rng.choice(["hexpire", "hpexpire"]), key, rng.choice([0, -1, "x", 1 << 60]), *condition, *fields],
-        ["hpersist", key, *fields], ["hgetdel", key, *fields], ["hgetex", key, *(expiry or ["persist"]), *fields],
-        ["hsetex", key, *rng.choice([[], ["fnx"], ["fxx"], ["keepttl"]]), *expiry, "fields", count, *pairs],
-        ["hincrby", key, names[0], 1], ["hdel", key, *names], ["hlen", key], ["hgetall", key], ["hkeys", key],
-        ["rename", key, other], ["copy", key, other, "replace"], rng.choice([["set", key, 1], *[["del", key]] * 5]),
-    ])  # fmt: skip
-
-
 @installed
 def test_what_redis_7_4_accepts_is_answered_alike(compare):
     """Redis 8, which a node follows, has more commands, accepts options after the fields, and has other errors."""
-
-    def is_in_7_4(command):
-        if command[0] in ("hgetdel", "hgetex", "hsetex") or "other" in command:
-            return False
-        at = command.index("fields") if "fields" in command else 0
-        return not at or (at <= 4 and command[at + 1] == len(command) - at - 2 and command[-1] in FIELDS)
-
-    def generate(rng):
-        return next(filter(is_in_7_4, iter(lambda: random_command(rng), None)))
-
-    compare(generate, 0, events=True, normalise={"hgetall": unordered_pairs, "hkeys": unordered})
+    compare(command_of_7_4, 0, events=True, normalise=NORMALISE)
 
 
 @pytest.mark.long
@@ -141,7 +111,7 @@ def test_what_redis_7_4_accepts_is_answered_alike(compare):
 @pytest.mark.parametrize("seed", range(6))
 def test_replies_and_events_are_those_of_redis(tmp_path_factory, seed):
     with closing(RealRedis(tmp_path_factory.mktemp("redis"), DATABASES, program=REDIS_8)) as real:
-        comparison = Comparison(real, seed, {"hgetall": unordered_pairs, "hkeys": unordered})
+        comparison = Comparison(real, seed, NORMALISE)
         comparison.compare_events()
         comparison.run(random_command, 2000)
         comparison.finish()

@@ -1,9 +1,11 @@
 """HyperLogLog in the engine."""
 
+import random
+
 import pytest
 
-from tests.core.redis.arguments import disturb, element, key, keys
-from tests.core.redis.differential import Parsed, installed, parse
+from tests.core.redis.differential import installed, parse
+from tests.core.redis.generators.hyperloglog import NORMALISE, command
 from tests.core.redis.local import LocalEngine
 from tests.seeds import seeds
 
@@ -12,38 +14,10 @@ DENSE_HEADER = b"HYLL\0" + bytes(10) + b"\x80"
 ALL_ZEROS = b"\x7f\xff"
 
 
-def registers(reply):
-    """Decode a string. Redis also caches the count in it, and where its runs end depends on the order of the writes."""
-    string = reply.value
-    if string is None or not string.startswith(b"HYLL\1"):
-        return Parsed(reply.kind, string and string[:8] + string[16:])
-    found, codes = [], iter(string[16:])
-    for code in codes:
-        if code < 0x80:
-            found += [0] * (code + 1 if code < 0x40 else (code - 0x40) * 256 + next(codes) + 1)
-        else:
-            found += [(code - 0x80) // 4 + 1] * (code % 4 + 1)
-    return Parsed(reply.kind, found)
-
-
-def command(rng):
-    many = [rng.randbytes(rng.randrange(20)) for _ in range(rng.choice([5, 5, 50, 50, 50, 700, 6000]))]
-    return disturb(rng, rng.choices([
-        ["pfadd", key(rng), *(element(rng, 50) for _ in range(rng.randrange(4)))],
-        ["pfadd", key(rng), *many],
-        ["pfcount", key(rng)],
-        ["pfcount", *keys(rng)],
-        ["pfmerge", *keys(rng)],
-        ["get", key(rng)],
-        ["del", *keys(rng)],
-        ["rpush", "text", "x"],
-    ], [8, 3, 8, 4, 2, 3, 2, 0.3])[0])  # fmt: skip
-
-
 @installed
 @pytest.mark.parametrize("seed", seeds(4))
 def test_random_commands_match_redis(compare, seed):
-    compare(command, seed, count=200, normalise={"get": registers}, events=True)
+    compare(command, seed, count=200, normalise=NORMALISE, events=True)
 
 
 @installed
@@ -62,6 +36,17 @@ def test_the_strings_of_redis_and_fastkv_are_interchangeable(real_redis, count):
         for request in ([b"pfcount", name], [b"pfadd", name, *added[:9], b"new"], [b"pfcount", name]):
             assert local(*request) == real_redis(*request)
     assert abs(int(estimate[1:]) - count) <= count * 0.03
+
+
+@installed
+def test_a_union_has_the_maximum_of_any_registers(real_redis):
+    local, rng, keys = LocalEngine(), random.Random(0), [b"a", b"b", b"c"]
+    real_redis(b"flushall")
+    for key in keys:
+        string = DENSE_HEADER + rng.randbytes(12288)
+        assert local(b"set", key, string) == real_redis(b"set", key, string)
+    assert local(b"pfmerge", b"union", *keys) == real_redis(b"pfmerge", b"union", *keys)
+    assert local("getrange union 16 -1") == real_redis(*b"getrange union 16 -1".split())
 
 
 @pytest.mark.parametrize(

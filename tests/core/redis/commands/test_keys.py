@@ -8,72 +8,26 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.redis.commands.databases import cursor_for
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.service.access.principal import Caller
-from tests.core.redis.differential import installed, kind_only, parse, unordered
-from tests.core.redis.key_commands import KEYS, TIMES, expiry_command, other_type
+from tests.core.redis.differential import installed, parse
+from tests.core.redis.generators.keys import KEY_NORMALISE, OBJECT_NORMALISE, key_command, object_command
 from tests.core.redis.local import LocalEngine, words
 from tests.core.tables import batch_of
 from tests.core.transactions import lease
 from tests.seeds import seeds
 
 OK = b"+OK\r\n"
-DATABASES = [0, 0, 0, 1, 1, 1, 15, 16, -1, "x", "01", 2**31, -(2**31) - 1]
-PATTERNS = ["*", "*", "a*", "?", "[a-b]", "k*k", b"\xff*", "", "\\a", "b"]
-
-
-def key_command(rng):
-    key, other, db = rng.choice(KEYS), rng.choice(KEYS), rng.choice(DATABASES)
-    members = [f"{number:0100}" for number in range(200)]
-    scan_options = [[], ["match", rng.choice(PATTERNS)], ["TYPE", rng.choice(["string", "LIST", "zset", "odd"])]]
-    return rng.choice([
-        ["set", key, "value"],
-        other_type(rng, key),
-        [rng.choice(["rpush", "sadd"]), key, *members],
-        [rng.choice(["del", "unlink", "exists", "touch", "mget"]), *rng.choices([*KEYS, ""], k=rng.randrange(4))],
-        ["type", key],
-        [rng.choice(["rename", "renamenx"]), key, other],
-        ["copy", key, other, *rng.choice([[], ["replace"], ["REPLACE", "db", db], ["db", db], ["db"], ["odd"]])],
-        ["move", key, db],
-        expiry_command(rng, key),
-        ["select", db],
-        ["keys", rng.choice(PATTERNS)],
-        ["scan", 0, "count", 100, *rng.choice(scan_options)],
-        ["scan", *rng.choice([["x"], [0, "count", rng.choice([0, "x"])], [0, "match"], [0, 1, 2], [0, "novalues"]])],
-        rng.choice([["dbsize"], ["randomkey"], ["time"], ["echo", key], ["ping", *KEYS[: rng.randrange(3)]]]),
-        rng.choice([["flushdb"], ["flushall", "ASYNC"], ["flushdb", "odd"], *[["publish", "", "message"]] * 5]),
-    ])  # fmt: skip
-
-
-def object_command(rng):
-    key = rng.choice("abcdefgh")
-    element = rng.choice([rng.randrange(1000)] * 8 + ["text", "x" * 44, "x" * 45, "x" * 64, "x" * 65])
-    many = [number for number in range(rng.choice([1, 128, 129, 512, 513])) for _ in range(2)]
-    return rng.choice([
-        [rng.choice(["set", "sadd", "rpush"]), key, element],
-        [rng.choice(["hset", "zadd"]), key, 10**6 + rng.randrange(10**6), element],
-        [rng.choice(["hset", "zadd"]), key, *many],
-        ["sadd", key, *many[::2]],      # Redis chooses by the number of arguments
-        ["rpush", key, *["x" * 900] * rng.choice([1, 10])],
-        other_type(rng, key),
-        ["del", key],
-        *[["object", "ENCODING", key]] * 3,
-        ["object", rng.choice(["refcount", "idletime", "odd", "help"]), *[key] * rng.randrange(3)],
-        ["memory", "usage", key, *rng.choice([[], ["samples", rng.choice([0, 3, -1, "x"])], ["samples"], ["odd", 1]])],
-    ])  # fmt: skip
 
 
 @installed
 @pytest.mark.parametrize("seed", seeds(20, quick=1))
 def test_random_commands_are_answered_as_by_redis(compare, seed):
-    normalise = {"keys": unordered, "scan": lambda reply: (reply.value[0], unordered(reply.value[1]))}
-    normalise |= {"randomkey": kind_only, "time": kind_only}
-    compare(key_command, seed, normalise=TIMES | normalise, events=True)
+    compare(key_command, seed, normalise=KEY_NORMALISE, events=True)
 
 
 @installed
 @pytest.mark.parametrize("seed", seeds(5, quick=1))
 def test_objects_are_described_as_by_redis(compare, seed):
-    estimates = ["object refcount", "object idletime", "object help", "memory"]
-    compare(object_command, seed, count=500, normalise=dict.fromkeys(estimates, kind_only))
+    compare(object_command, seed, count=500, normalise=OBJECT_NORMALISE)
 
 
 def fill(redis, count, **options):

@@ -1,6 +1,7 @@
 """The text of a double in a reply."""
 
 import random
+from decimal import Decimal
 
 import pytest
 from hypothesis import given
@@ -23,6 +24,15 @@ def text_of(server, number: float) -> bytes:
 @given(number=st.floats(allow_nan=False))
 def test_a_double_is_parsed_as_the_same_number(local, number):
     assert float(text_of(local, number)) == number
+
+
+def test_a_fraction_has_the_digits_of_python(local):
+    rng = random.Random(0)
+    numbers = [round(rng.random() * 2.0 ** rng.randrange(-9, 54), rng.randrange(1, 25)) for _ in range(20_000)]
+    numbers += [2.0**power + offset for power in range(-9, 53) for offset in (0, 0.25, 0.5, 0.75)]
+    local("zadd", "fractions", *(word for pair in zip(numbers, range(len(numbers)), strict=True) for word in pair))
+    texts = parse(local("zmscore", "fractions", *range(len(numbers)))).value
+    assert [Decimal(text.value.decode()) for text in texts] == [Decimal(repr(number)) for number in numbers]
 
 
 @installed

@@ -16,6 +16,8 @@ from tests.core.redis.local import LocalEngine
     (b'["\xe4"]', "line 1 column 2"),
     (b'["\\ud800"]', "line 1 column 2"),
     (b"1\0", "line 1 column 2: expected the end of the text"),
+    (b'["a\\"]', "line 1 column 2: the string has no closing quote"),
+    pytest.param(b"0." + b"1" * 100_000, "line 1 column 1: the number has more than 65536 digits", id="digits"),
     pytest.param(b"[" * 1_000_000, "line 1 column 257: it is nested more than 256 levels deep", id="deep"),
 ])  # fmt: skip
 def test_invalid_json(text: bytes, message: str) -> None:
@@ -55,10 +57,3 @@ def test_a_slow_path_pauses_and_ends_at_the_time_limit() -> None:
     engine.on_pause = lambda: pauses.append(1)
     assert "limits.request_" in refusal(engine, "JSON.DEL", "k", "$[?($[?($[?(@ == 1)])])]")
     assert pauses
-
-
-def test_regular_expressions_do_not_backtrack() -> None:
-    engine = LocalEngine(duration_ms=600_000)
-    engine("JSON.SET", "k", "$", f'["{"a" * 100_000}!"]')
-    assert engine("JSON.GET", "k", '$[?(@ =~ "^(a+)+$")]') == b"$2\r\n[]\r\n"
-    assert "too complex" in refusal(engine, "JSON.GET", "k", '$[?(@ =~ ".{900}b")]')

@@ -73,3 +73,21 @@ def test_edits_change_only_their_target() -> None:
             assert reply_to(engine, "JSON.SET", "k", path, json.dumps(new)) == "OK"
             parent[name] = new
         assert reply_to(engine, "JSON.GET k") == orjson.dumps(document).decode()
+
+
+def merged(old, patch):
+    """Apply a merge patch, as RFC 7396 defines it."""
+    if not isinstance(patch, dict):
+        return patch
+    olds = old if isinstance(old, dict) else {}
+    kept = (name for name in olds | patch if patch.get(name, 0) is not None)
+    return {name: merged(olds.get(name), patch[name]) if name in patch else olds[name] for name in kept}
+
+
+def test_a_merge_keeps_the_order_of_the_fields() -> None:
+    rng, engine = random.Random(3), LocalEngine()
+    for _ in range(500):
+        old, patch = ({rng.choice(STRINGS): random_value(rng) for _ in range(6)} for _ in range(2))
+        engine("JSON.SET", "k", "$", json.dumps(old))
+        engine("JSON.MERGE", "k", "$", json.dumps(patch))
+        assert reply_to(engine, "JSON.GET k") == orjson.dumps(merged(old, patch)).decode()

@@ -69,3 +69,12 @@ def test_nothing_is_lost_when_all_shards_have_outgrown_their_block() -> None:
     for key in keys:
         cache.set(key, key)
     assert [cache.get(key) for key in keys] == keys
+
+
+def test_it_grows_only_as_far_as_it_is_allowed() -> None:
+    cache = RecordCache(1 << 30)
+    for allowed_bytes in (16 << 20, 24 << 20):
+        cache.allow(allowed_bytes)
+        for number in range(20_000):
+            cache.set(b"%d of %d" % (number, allowed_bytes), bytes(LONGEST))
+        assert cache.nbytes == allowed_bytes

@@ -16,6 +16,7 @@ from fastkv._core.state.store.store_lookup import Span
 from fastkv.errors import DamagedStore
 from fastkv.storage.lmdb.extended import TrieWriter
 from fastkv.storage.lmdb.format import EXTENDED_TREE
+from fastkv.storage.lmdb.page_filler import PageFiller
 from fastkv.storage.lmdb.verify import MetaPage, newer_lmdb_format, read_metas
 from tests.reference.trie import decode_trie
 from tests.storage.stores import checksums_of, trees_of
@@ -114,9 +115,9 @@ def create_trie(directory: Path) -> dict[bytes, bytes]:
         environment.open_db(b"data")
         with environment.begin(db=environment.open_db(EXTENDED_TREE), write=True) as writer:
             trie = TrieWriter(writer.cursor())
-            trie.put(list(records.items()))
+            trie.put(list(records.items()), PageFiller())
             for key in {*TRIE_KEYS[::2], *TRIE_KEYS[40:80]}:
-                trie.delete(key)
+                trie.delete([key])
                 del records[key]
             assert decode_trie(dict(writer.cursor())) == sorted(records.items())
     return records

@@ -4,8 +4,8 @@ const { appendFileSync } = require("node:fs")
 const { createInterface } = require("node:readline")
 const { Queue, QueueEvents, Worker } = require("bullmq")
 
-const { REDIS_URL, JOURNALS, RECOVER_AFTER_S, CHECK_RESULTS } = process.env
-const connection = { url: REDIS_URL }
+const { REDIS_URL, JOURNALS, RECOVER_AFTER_S, CHECK_RESULTS, TAG } = process.env
+const options = { connection: { url: REDIS_URL }, ...(TAG && { prefix: TAG }) }
 const record = (journal, job) => appendFileSync(`${JOURNALS}/${journal}`, `${job}\n`)
 
 async function execute(job) {
@@ -15,12 +15,12 @@ async function execute(job) {
 
 function work() {
     const recovery = RECOVER_AFTER_S && { lockDuration: RECOVER_AFTER_S * 1000, stalledInterval: RECOVER_AFTER_S * 1000 }
-    new Worker("jobs", execute, { connection, concurrency: 8, ...recovery }).on("error", console.error)
+    new Worker("jobs", execute, { ...options, concurrency: 8, ...recovery }).on("error", console.error)
 }
 
 async function produce() {
-    const queue = new Queue("jobs", { connection }).on("error", console.error)
-    const events = CHECK_RESULTS && new QueueEvents("jobs", { connection, lastEventId: "0" }).on("error", console.error)
+    const queue = new Queue("jobs", options).on("error", console.error)
+    const events = CHECK_RESULTS && new QueueEvents("jobs", { ...options, lastEventId: "0" }).on("error", console.error)
     for await (const line of createInterface({ input: process.stdin })) {
         const jobs = []
         for (const name of line.split(" ")) {

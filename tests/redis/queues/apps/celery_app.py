@@ -5,6 +5,9 @@ from celery import Celery, chord
 
 app = Celery("celery_app", broker=common.URL, backend=common.URL)
 app.conf.update(task_acks_late=True, redis_socket_connect_timeout=60)
+if common.TAG:
+    prefix = {"global_keyprefix": common.TAG}
+    app.conf.update(broker_transport_options=prefix, result_backend_transport_options=prefix)
 PARTS = 3
 
 

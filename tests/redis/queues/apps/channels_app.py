@@ -13,7 +13,7 @@ ASGI_APPLICATION = "channels_app.application"
 CHANNEL_LAYERS = {
     "default": {
         "BACKEND": "channels_redis.core.RedisChannelLayer",
-        "CONFIG": {"hosts": [common.PATIENT_URL], "capacity": 10_000, "expiry": 600},
+        "CONFIG": {"hosts": [common.PATIENT_URL], "capacity": 10_000, "expiry": 600, "prefix": f"{common.TAG}asgi"},
     }
 }
 
@@ -40,7 +40,7 @@ def main(runner):
     async def fetch_result(job):
         while job not in results:
             message = await layer.receive(inbox)
-            assert message["job"] not in results, message
+            assert common.MAY_REPEAT or message["job"] not in results, message
             results[message["job"]] = message["result"]
         return results[job]
 

@@ -13,7 +13,11 @@ PATIENT_URL = f"{URL}?socket_timeout=60&socket_connect_timeout=60"
 """redis-py's default of 5 s is too short for a busy test machine."""
 RECOVER_AFTER_S = int(os.environ.get("RECOVER_AFTER_S", 0))
 """If set, replaces the library's own time until it considers a job abandoned."""
+TAG = os.environ.get("TAG", "")
+"""A hash tag for the prefix of all keys, on shards."""
 CHECK_RESULTS = "CHECK_RESULTS" in os.environ
+MAY_REPEAT = "MAY_REPEAT" in os.environ
+"""Whether a result may arrive twice."""
 
 
 def record(journal: str, job: str) -> None:

@@ -7,7 +7,8 @@ from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 
 recovery = {"heartbeat_timeout": common.RECOVER_AFTER_S * 1000, "maintenance_chance": MAINTENANCE_SCALE}
-broker = RedisBroker(url=common.PATIENT_URL, **(recovery if common.RECOVER_AFTER_S else {}))
+options = recovery if common.RECOVER_AFTER_S else {}
+broker = RedisBroker(url=common.PATIENT_URL, namespace=f"{common.TAG}dramatiq", **options)
 broker.add_middleware(Results(backend=RedisBackend(url=common.PATIENT_URL)))
 dramatiq.set_broker(broker)
 

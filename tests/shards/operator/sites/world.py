@@ -11,7 +11,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from fastkv.chaos.injection.proxy import BLOCKED, CLIENT, PASS
-from fastkv.chaos.local.node import Settings
+from fastkv.chaos.local.node import NO_RESPONSE, Settings
 from tests.framework.cluster import Node, eventually
 from tests.shards.operator.machines import COMMAND_TIMEOUT_S, FASTKV, Machines, kill_nodes, processes_of, start_nodes
 from tests.shards.operator.sites.plan import Plan
@@ -27,6 +27,15 @@ def cluster_of(node: Node) -> str:
 
 def label(node: Node) -> str:
     return f"{node.node_id} of {cluster_of(node)} in site {node.site}"
+
+
+def _has_stored_what_it_serves(node: Node) -> bool:
+    """A node applies an entry as soon as a majority of the voters has it, even before its own disk does."""
+    try:
+        log = node.request("GET", "/cluster/log?limit=1")[1]
+    except NO_RESPONSE:
+        return True
+    return log["durable_index"] >= log["applied_index"]
 
 
 class World(Machines):
@@ -109,6 +118,8 @@ class World(Machines):
         start_nodes(nodes)
 
     def stop_all(self, nodes: Collection[Node]) -> None:
+        """Kill nodes once they have stored what they have served, because the history expects them to keep that."""
+        eventually(lambda: all(map(_has_stored_what_it_serves, nodes)), what="the nodes to sync their logs")
         kill_nodes(nodes)
         self._stopped.update(nodes)
 

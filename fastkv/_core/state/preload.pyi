@@ -1,0 +1,3 @@
+from fastkv._core.state.keyspace import Keyspace
+
+def preload(keys: Keyspace, records: bytes) -> None: ...
