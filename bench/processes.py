@@ -96,8 +96,25 @@ class Servers:
         """Return each process's resident memory."""
         return {name: _resident_bytes(process.pid) for name, process in self._processes.items()}
 
+    def suspend(self) -> None:
+        """Stop the servers and their children until their next `turn`, so that no background work runs meanwhile."""
+        self._signal_groups(signal.SIGSTOP)
+
+    @contextmanager
+    def turn(self) -> Iterator[None]:
+        """Let suspended servers run for a while."""
+        self._signal_groups(signal.SIGCONT)
+        yield
+        self.suspend()
+
+    def _signal_groups(self, number: int) -> None:
+        for process in self._processes.values():
+            if process.poll() is None and os.getpgid(process.pid) == process.pid:
+                os.killpg(process.pid, number)
+
     def stop(self) -> None:
         """Stop all processes with SIGTERM, and with SIGKILL after a timeout."""
+        self._signal_groups(signal.SIGCONT)
         for process in self._processes.values():
             process.terminate()
         deadline = time.monotonic() + STOP_TIMEOUT_S

@@ -18,10 +18,9 @@ from contextlib import ExitStack, contextmanager
 from bench.cluster import common
 from bench.cluster.redis_commands import serving
 from bench.cluster.redis_loads import CONNECTIONS, Target
-from bench.compare.redis import responds
+from bench.compare import kvrocks
 from bench.compare.system import BenchmarkError
 from bench.processes import temporary_servers
-from fastkv.chaos.local.ports import free_ports
 
 KEYS = 100
 SIZES = {"1 kB": (1000, 20_000, CONNECTIONS), "100 kB": (100_000, 500, CONNECTIONS), "1 MB": (1_000_000, 50, 4)}
@@ -45,11 +44,8 @@ def make_document(nbytes: int) -> bytes:
 @contextmanager
 def serving_kvrocks(options: argparse.Namespace) -> Iterator[Target]:
     """Start Kvrocks, and stop it on exit."""
-    (port,) = free_ports(1)
     with temporary_servers("kvrocks", options.data_dir) as servers:
-        flags = f"--bind 127.0.0.1 --port {port} --rocksdb.write_options.sync yes --workers 2".split()
-        servers.start("kvrocks", [options.kvrocks, "--dir", str(servers.directory), *flags])
-        servers.until(lambda: responds(port), within_s=60)
+        port = kvrocks.start(options.kvrocks, servers, {"workers": 2})
         with Target(port, KEYS, *servers.pids.values()) as target:
             yield target
 

@@ -127,8 +127,7 @@ def measure(
         nodes.leader(within_s=START_S, every_s=1)
         nodes.transfer_leadership(leader)
         if is_sharded:
-            init = [sys.executable, "-m", "fastkv", "shard", "init", leader.endpoint, "--timeout", str(START_S)]
-            subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
+            _make_shard(nodes)
         count = partial(_count, counted, servers.directory, profiles)
         with third.paused():
             time.sleep(SETTLE_S)
@@ -141,6 +140,20 @@ def measure(
                     lowest = lowest_counts(name, (count_round() for _ in range(rounds)), is_low_enough)
                 yield name, lowest
         nodes.close()
+
+
+def _make_shard(nodes: Nodes) -> None:
+    """Run `shard init`, which waits for all nodes. With these long ticks, only a read makes a follower apply it."""
+    limits = ["--timeout", str(START_S), "--wait", str(START_S)]
+    init = [sys.executable, "-m", "fastkv", "shard", "init", nodes.leader().endpoint, *limits]
+    with subprocess.Popen(init, stdout=subprocess.DEVNULL) as process:
+        while process.poll() is None:
+            for node in nodes:
+                with Redis(node, timeout_s=START_S) as client:
+                    client.send("GET", "key")
+            time.sleep(1)
+    if process.returncode:
+        raise subprocess.CalledProcessError(process.returncode, init)
 
 
 def lowest_counts(

@@ -1,30 +1,34 @@
-"""Measure three fastkv nodes, and then Valkey with two replicas, at one size of the store.
+"""Measure three fastkv nodes, and Valkey with two replicas, at one size of the store.
 
     python -m bench.cluster.sizes --keys 10000000 --valkey valkey-server
-    python -m bench.cluster.sizes --keys 2200000 --value-bytes 1000 --memory-mib 512
+    python -m bench.cluster.sizes --keys 5000000 --runs 5
 
-After the fill, updates run until a checkpoint has ended. A round then has random SETs on 50 connections:
-first as fast as possible, and then at --rate, with latencies counted from when a request was due. Rounds continue until
-another checkpoint has ended, so that they cover whole cycles. Rounds of random GETs follow. Halfway to the next
-checkpoint, the leader is killed and restarted, with a warm page cache, until it answers a GET.
+The stores take turns. The one that waits is stopped with SIGSTOP, so its checkpoints or rewrites run in its own turns.
+All loads have 50 connections, random keys and random values. Valkey has `WAIT 1 0` after each write.
 
-Valkey gets as many updates and rounds as fastkv, with `WAIT 1 0`, and rewrites its log when it would by default.
---memory-mib puts each node into a cgroup, which needs root, and omits Valkey.
+1. After the fill, both get as many updates as it takes until fastkv has finished a checkpoint.
+2. Rounds of SETs at full speed give the rate. They continue until another checkpoint has ended: whole cycles.
+3. A run for the 99.9th percentile also covers whole cycles. Each of its rounds has SETs at --rate, whose latencies are
+   counted from when they were due, and then SETs at full speed, which bring the next checkpoint closer.
+4. Rounds of GETs follow.
+5. Halfway to the next checkpoint, the leader is killed and restarted, with a warm page cache, until it answers a GET.
 
 The bytes at the device are those of the whole disk, divided by the three nodes, so nothing else may write to it.
 """
 
 import argparse
-import itertools
 import json
 import os
 import re
 import sys
+import threading
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from statistics import mean
 from typing import Any, Protocol
 
 import redis
@@ -38,17 +42,19 @@ from bench.compare.loads import Data
 from bench.compare.redis import LOAD_TIMEOUT_S, REPLICAS, ReplicatedRedis
 from bench.compare.system import BenchmarkError
 from bench.processes import Servers, temporary_servers
-from tests.framework.cgroups import memory_cgroup
+from fastkv._core.loadgen.histogram import Histogram
 
 NODES = 3
 CONNECTIONS = 50
 PIPELINE = 16
 KEY_BYTES = 16
 FILL_KEYS = 100_000
-FILL_ATTEMPTS = 5
 MAX_ROUNDS = 120
 """A run fails if no checkpoint ends within this many rounds."""
 SECTOR_BYTES = 512
+SAMPLE_S = 0.25
+SETTLE_S = 0.5
+"""Latencies are not counted for this long after a store has been resumed."""
 
 
 class Store(Protocol):
@@ -76,11 +82,9 @@ class FastKVStore:
 
     waits = False
 
-    def __init__(self, servers: Servers, memory_bytes: int, settings: dict[str, Any]) -> None:
+    def __init__(self, servers: Servers, settings: dict[str, Any]) -> None:
         self.servers = servers
         self._nodes = Nodes(servers.directory, servers, count=NODES, settings=settings)
-        for node in self._nodes if memory_bytes else ():
-            node.wrap = (*self._nodes.cleanup.enter_context(memory_cgroup(memory_bytes)), *node.wrap)
         self._nodes.start()
 
     def port(self) -> int:
@@ -128,122 +132,156 @@ class ValkeyStore:
 
 @dataclass(slots=True)
 class Result:
-    """The figures of one store. The lists have a figure for each round, and the sizes are those of the largest node."""
+    """The figures of one store. The sizes are the peaks of the largest node, from the fill to the last run."""
 
     writes_per_s: list[float] = field(default_factory=list)
+    """For each round. Their mean is the rate of whole cycles."""
     p999_ms: list[float] = field(default_factory=list)
+    """For each run."""
     reads_per_s: list[float] = field(default_factory=list)
     anonymous_mb: float = 0
-    """The maximum after a round."""
     disk_mb: float = 0
-    """The maximum after a round."""
     device_bytes_per_byte: float | None = None
-    """For each node and each byte of keys and values. None if the data directory is not on a block device."""
+    """At full speed, for each node and each byte of keys and values. None without a block device."""
     checkpoints: int = 0
-    """How many ended during the rounds of writes."""
+    """How many ended during the rounds at full speed."""
     restart_s: float = 0
     failed: int = 0
     """The requests that failed, or that were due at --rate and could not be sent."""
-    warm_up_writes: int = 0
-    writes_before_restart: int = 0
 
 
-class Run:
-    """The measurement of one store. With `model`, it does as much as that earlier run did."""
+class Contestant:
+    """A store, which is suspended between the calls of these methods, and its figures. They raise BenchmarkError."""
 
-    def __init__(self, store: Store, options: argparse.Namespace, model: Result | None) -> None:
-        self._store = store
-        self._options = options
-        self._model = model
-        self._data = Data(options.keys, options.value_bytes)
-        self._result = Result()
+    def __init__(self, store: Store, options: argparse.Namespace) -> None:
+        self._store, self._options = store, options
+        self._data = Data(options.keys, options.value_bytes, is_random=True)
+        self._device_bytes = 0
+        self.result = Result()
+        self.writes = 0
+        """Those of the rounds at full speed."""
+        self.checkpoints = 0
+        """How many had ended by the end of the last turn."""
+        store.servers.suspend()
 
-    def measure(self) -> Result:
-        """Run all phases. Raises BenchmarkError."""
-        for phase in self._fill, self._warm_up, self._write, self._read, self._restart:
-            began = time.monotonic()
-            phase()
-            print(f"  {phase.__name__[1:]}: {time.monotonic() - began:.0f} s", file=sys.stderr)
-        return self._result
+    @contextmanager
+    def _turn(self) -> Iterator[None]:
+        has_ended = threading.Event()
+        with self._store.servers.turn(), ThreadPoolExecutor(1) as pool:
+            peaks = pool.submit(self._find_peaks, has_ended)
+            try:
+                yield
+            finally:
+                has_ended.set()
+            peaks.result()
+            self.checkpoints = self._store.checkpoints()
 
-    def _fill(self) -> None:
-        commands = resp.commands_of("resp-set", self._data)
-        for first in range(0, self._data.keys, FILL_KEYS):
-            numbers = range(first, min(first + FILL_KEYS, self._data.keys))
-            for attempt in range(1, FILL_ATTEMPTS + 1):
-                try:
-                    resp.fill(self._store.port(), commands, numbers, waits=self._store.waits)
-                    break
-                except BenchmarkError as error:     # an overloaded node refuses writes
-                    if attempt == FILL_ATTEMPTS:
-                        raise
-                    print(f"  retrying the fill at key {first:,}: {error}", file=sys.stderr)
-
-    def _warm_up(self) -> None:
-        if self._model:
-            self._update(self._model.warm_up_writes)
-            return
-        for _ in self._rounds_until_checkpoint(1):
-            # Pipelines would leave a large backlog for the first measured checkpoint.
-            self._result.warm_up_writes += self._send("resp-set", max_seconds=self._options.seconds)["count"]
-
-    def _write(self) -> None:
-        result, store, options = self._result, self._store, self._options
-        rounds = range(len(self._model.p999_ms)) if self._model else self._rounds_until_checkpoint(options.rounds)
-        checkpoints = store.checkpoints()
-        device_bytes = _device_bytes(options.data_dir)
-        writes = 0
-        for _ in rounds:
-            saturated = self._round("resp-set")
-            paced = self._round("resp-set", rate=options.rate)
-            writes += saturated["ok"] + paced["ok"]
-            result.writes_per_s.append(saturated["throughput"])
-            result.p999_ms.append(paced["latency_us"]["p999"] / 1000)
+    def _find_peaks(self, has_ended: threading.Event) -> None:
+        result, store = self.result, self._store
+        while not has_ended.wait(SAMPLE_S):
             result.anonymous_mb = max(result.anonymous_mb, *map(_anonymous_mb, store.servers.pids.values()))
             result.disk_mb = max(result.disk_mb, *map(_disk_mb, store.directories()))
-        if device_bytes is not None and (after := _device_bytes(options.data_dir)) is not None:
-            data_bytes = writes * (KEY_BYTES + self._data.value_bytes)
-            result.device_bytes_per_byte = (after - device_bytes) / NODES / data_bytes
-        result.checkpoints = store.checkpoints() - checkpoints
-        half_cycle = writes // (2 * max(result.checkpoints, 1))
-        result.writes_before_restart = self._model.writes_before_restart if self._model else half_cycle
 
-    def _read(self) -> None:
-        for _ in range(self._options.rounds):
-            self._result.reads_per_s.append(self._round("resp-get")["throughput"])
+    def fill(self) -> None:
+        """Create the keys."""
+        commands = resp.commands_of("resp-set", self._data)
+        with self._turn():
+            for first in range(0, self._data.keys, FILL_KEYS):
+                numbers = range(first, min(first + FILL_KEYS, self._data.keys))
+                resp.fill(self._store.port(), commands, numbers, waits=self._store.waits)
 
-    def _restart(self) -> None:
-        self._update(self._result.writes_before_restart)
-        began = time.monotonic()
-        port = self._store.restart_leader()
-        self._store.servers.until(lambda: _has_key(port, self._data.keys - 1), LOAD_TIMEOUT_S, every_s=0.02)
-        self._result.restart_s = time.monotonic() - began
+    def warm_up(self) -> int:
+        """Write for one round, and return how many keys. Pipelines would leave a backlog for the next checkpoint."""
+        with self._turn():
+            return int(self._round("resp-set")["ok"])
 
-    def _rounds_until_checkpoint(self, at_least: int) -> Iterator[int]:
-        """Yield at least this many numbers, and stop after one during which a checkpoint has ended."""
-        checkpoints = self._store.checkpoints()
-        for number in itertools.count(1):
-            yield number
-            before, checkpoints = checkpoints, self._store.checkpoints()
-            if number >= at_least and checkpoints > before:
-                return
-            if number >= at_least + MAX_ROUNDS:
-                raise BenchmarkError(f"no checkpoint has ended in {MAX_ROUNDS} rounds: raise --seconds")
+    def update(self, writes: int) -> None:
+        """Write this many keys quickly."""
+        with self._turn():
+            self._update(writes)
 
-    def _round(self, operation: str, rate: float | None = None) -> dict[str, Any]:
-        result = self._send(operation, rate=rate, max_seconds=self._options.seconds)
-        if result["missing"]:
-            raise BenchmarkError(f"{result['missing']} keys were not found")
-        self._result.failed += resp.failures(result) + result["unsent"]
-        return result
+    def measure_writes(self) -> None:
+        """Run a round at full speed."""
+        checkpoints, before = self.checkpoints, _device_bytes(self._options.data_dir)
+        with self._turn():
+            found = self._round("resp-set")
+        self.writes += found["ok"]
+        self.result.writes_per_s.append(found["throughput"])
+        self.result.checkpoints += self.checkpoints - checkpoints
+        if before is not None and (after := _device_bytes(self._options.data_dir)) is not None:
+            self._device_bytes += after - before
+            data_bytes = self.writes * (KEY_BYTES + self._data.value_bytes)
+            self.result.device_bytes_per_byte = self._device_bytes / NODES / data_bytes
+
+    def measure_latency(self, latencies: Histogram) -> None:
+        """Run a round of a run, and add to the run's latencies."""
+        with self._turn():
+            self._send("resp-set", rate=self._options.rate, max_seconds=SETTLE_S)
+            self._round("resp-set", rate=self._options.rate, latencies=latencies)
+            self._round("resp-set")
+
+    def measure_reads(self) -> None:
+        """Run a round of GETs."""
+        with self._store.servers.turn():
+            self.result.reads_per_s.append(self._round("resp-get")["throughput"])
+
+    def measure_restart(self, writes: int) -> None:
+        """Write this many keys, and restart the leader."""
+        with self._store.servers.turn():
+            self._update(writes)
+            began = time.monotonic()
+            port = self._store.restart_leader()
+            self._store.servers.until(lambda: _has_key(port, self._data.keys - 1), LOAD_TIMEOUT_S, every_s=0.02)
+            self.result.restart_s = time.monotonic() - began
+
+    def _round(self, operation: str, **options: Any) -> dict[str, Any]:
+        found = self._send(operation, max_seconds=self._options.seconds, **options)
+        if found["missing"]:
+            raise BenchmarkError(f"{found['missing']} keys were not found")
+        self.result.failed += resp.failures(found) + found["unsent"]
+        return found
 
     def _update(self, writes: int) -> None:
-        self._send("resp-set", pipeline=PIPELINE, count=writes // PIPELINE, max_seconds=LOAD_TIMEOUT_S)
+        self._send("resp-set", pipeline=PIPELINE, count=max(1, writes // PIPELINE), max_seconds=LOAD_TIMEOUT_S)
 
     def _send(self, operation: str, **options: Any) -> dict[str, Any]:
         commands = [line.split() for line in resp.commands_of(operation, self._data).measured]
         waits = self._store.waits and operation == "resp-set"
         return resp.send(self._store.port(), commands, waits=waits, connections=CONNECTIONS, **options)
+
+
+def whole_cycles(store: Contestant, at_least: int) -> Iterator[int]:
+    """Yield at least this many numbers of rounds, and stop after one during which a checkpoint has ended."""
+    for number in range(1, at_least + MAX_ROUNDS):
+        before = store.checkpoints
+        yield number
+        if number >= at_least and store.checkpoints > before:
+            return
+    raise BenchmarkError(f"no checkpoint has ended in {MAX_ROUNDS} rounds: raise --seconds")
+
+
+def measure(ours: Contestant, theirs: Contestant, options: argparse.Namespace) -> None:
+    """Run all phases. Raises BenchmarkError."""
+    both = ours, theirs
+    for store in both:
+        store.fill()
+    theirs.update(sum(ours.warm_up() for _ in whole_cycles(ours, 1)))
+    for _ in whole_cycles(ours, options.rounds):
+        for store in both:
+            store.measure_writes()
+    print("  writes per second:", *(round(mean(store.result.writes_per_s)) for store in both), file=sys.stderr)
+    for _ in range(options.runs):
+        latencies = {store: Histogram() for store in both}
+        for _ in whole_cycles(ours, options.rounds):
+            for store in both:
+                store.measure_latency(latencies[store])
+        for store in both:
+            store.result.p999_ms.append(latencies[store].percentile(99.9) / 1e6)
+        print("  p99.9, ms:", *(round(store.result.p999_ms[-1], 1) for store in both), file=sys.stderr)
+    for store in both * options.rounds:
+        store.measure_reads()
+    for store in both:
+        store.measure_restart(ours.writes // (2 * ours.result.checkpoints))
 
 
 def _has_key(port: int, number: int) -> bool:
@@ -282,25 +320,24 @@ def main() -> int:
     parser.add_argument("--value-bytes", type=int, default=100, help="(default: %(default)s)")
     parser.add_argument("--seconds", type=float, default=5.0, help="duration of each load (default: %(default)s)")
     parser.add_argument("--rate", type=float, default=5000, help="paced writes per second (default: %(default)s)")
-    parser.add_argument("--memory-mib", type=int, default=0, help="the memory limit of each node")
+    parser.add_argument("--runs", type=int, default=1, help="for the 99.9th percentile (default: %(default)s)")
     parser.add_argument("--settings", type=json.loads, default={}, metavar="JSON", help="of the nodes, by section")
     parser.add_argument("--valkey", default="valkey-server", metavar="PROGRAM", help="(default: %(default)s)")
     options = parser.parse_args()
-    if min(options.rounds, options.keys, options.value_bytes, options.seconds, options.rate) <= 0:
-        parser.error("--rounds, --keys, --value-bytes, --seconds and --rate must be positive")
-    if options.memory_mib and os.geteuid():
-        parser.error("permission denied: creating cgroups needs root")
-    program = "" if options.memory_mib else common.find_valkey(parser, options.valkey)
-    with common.record_results(options) as results:
-        results["parameters"] = {name: getattr(options, name) for name in ("keys", "value_bytes", "memory_mib")}
-        with temporary_servers("sizes", options.data_dir) as servers:
-            store = FastKVStore(servers, options.memory_mib << 20, options.settings)
-            results["fastkv"] = Run(store, options, None).measure()
-        print("fastkv:", results["fastkv"], flush=True)
-        if program:
-            with temporary_servers("sizes", options.data_dir) as servers:
-                results["valkey"] = Run(ValkeyStore(servers, program), options, results["fastkv"]).measure()
-            print("Valkey:", results["valkey"])
+    if min(options.rounds, options.runs, options.keys, options.value_bytes, options.seconds, options.rate) <= 0:
+        parser.error("--rounds, --runs, --keys, --value-bytes, --seconds and --rate must be positive")
+    program = common.find_valkey(parser, options.valkey)
+    with (
+        common.record_results(options) as results,
+        temporary_servers("sizes", options.data_dir) as nodes,
+        temporary_servers("valkey", options.data_dir) as servers,
+    ):
+        ours = Contestant(FastKVStore(nodes, options.settings), options)
+        theirs = Contestant(ValkeyStore(servers, program), options)
+        measure(ours, theirs, options)
+        results["parameters"] = {"keys": options.keys, "value_bytes": options.value_bytes}
+        results["fastkv"], results["valkey"] = ours.result, theirs.result
+    print(f"fastkv: {ours.result}\nValkey: {theirs.result}")
     return 0
 
 

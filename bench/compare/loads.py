@@ -71,6 +71,8 @@ class Data:
 
     keys: int
     value_bytes: int
+    is_random: bool = False
+    """Whether the values of Redis commands are random bytes, which no store can compress."""
 
     def key(self, number: int) -> str:
         return f"key-{number:012}"

@@ -41,6 +41,9 @@ redis.call('XADD', KEYS[2], 'MAXLEN', '~', 10000, '*', 'event', 'completed', 'jo
 return data
 """
 
+RANDOM_BYTES = "\0" + "9" * 11
+"""A placeholder that the generator replaces with twelve random bytes."""
+
 _seeds = itertools.count(1)     # a repeated seed would write the values that the keys already have
 
 
@@ -64,7 +67,7 @@ def commands_of(operation: str, data: Data) -> Commands:
     """Return the commands of a load. Nearly every write changes a value, and the data does not grow without bound."""
     key = random_below(data.keys)
     score = random_below(10**10)
-    value = score.ljust(data.value_bytes, "v")
+    value = (RANDOM_BYTES * (data.value_bytes // 12) if data.is_random else score).ljust(data.value_bytes, "v")
     fields = " ".join(f"{number:012} {value}" for number in range(FIELDS))
     xadd = f"XADD stream MAXLEN ~ 10000 * field {value}"
     add_job = f"EVALSHA {_digest(ADD_JOB)} 4 jobs:waiting jobs:events jobs:id jobs:marker {value}"
@@ -86,7 +89,7 @@ def _digest(script: str) -> str:
 
 
 def send(
-    port: int, commands: Sequence[Sequence[str]], *, pipeline: int = 1, waits: bool = False, first: int = 0,
+    port: int, commands: Sequence[Sequence[str | bytes]], *, pipeline: int = 1, waits: bool = False, first: int = 0,
     **options: Any,
 ) -> dict[str, Any]:  # fmt: skip
     """Run the generator with the options of `runner.run`, and return its result, which counts pipelines."""

@@ -9,7 +9,6 @@ The cost is the CPU time of all three nodes. Values have 40 kB and 4 MB, collect
 
 import argparse
 import asyncio
-import re
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -17,7 +16,7 @@ from pathlib import Path
 
 from bench.cluster.nodes import running
 from bench.growth import other_cases, redis_cases
-from bench.growth.cases import FACTOR, Axis, Case, Growth, Result
+from bench.growth.cases import FACTOR, Axis, Case, Growth, Result, select
 from bench.growth.fixtures import axis_of
 from bench.growth.known import KNOWN
 from bench.growth.target import connect
@@ -106,8 +105,7 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--allow-known", action="store_true", help="do not fail for the cases in known.py")
     parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="directory for the nodes' data")
     options = parser.parse_args(arguments)
-    pattern = re.compile(rf"(?<!\w)({'|'.join(options.names)})(?!\w)" if options.names else "", re.IGNORECASE)
-    cases = [case for case in CASES if pattern.search(case.name)]
+    cases = select(CASES, options.names)
     axes = options.axes.upper().split(",")
     if not cases:
         parser.error("no case has such a name; see --list")

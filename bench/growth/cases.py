@@ -105,6 +105,12 @@ def redis_cases(growth: Growth, table: str, *, is_on_store: bool = False) -> lis
     return [Case("".join(row), growth, redis(row[2]), redis(row[0]), is_on_store) for row in rows]
 
 
+def select(cases: Sequence[Case], patterns: Sequence[str]) -> list[Case]:
+    """Return the cases with a word that one of the regular expressions matches; all if there is none."""
+    pattern = re.compile(rf"(?<!\w)({'|'.join(patterns)})(?!\w)" if patterns else "", re.IGNORECASE)
+    return [case for case in cases if pattern.search(case.name)]
+
+
 def fill_in(template: Any, variables: Mapping[str, Any]) -> Any:
     """Replace the placeholders in a string, or in a list or dictionary. One that stands alone keeps its type."""
     if isinstance(template, Mapping):

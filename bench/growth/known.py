@@ -22,7 +22,6 @@ _VALUE = {
         SET {string} x IFEQ other
         DELEX {string} IFEQ other
         DELIFEQ {string} other
-        HSCAN {long_field} 0 NOVALUES
     """,
 }
 _COLLECTION = {

@@ -228,13 +228,18 @@ _LINEAR_IN_STORE = """
     FLUSHALL
 """
 
-CASES = [
+ON_PARTS = [
     *(
         case
-        for table in (_STRINGS, _KEYS, _LISTS, _HASHES, _SETS, _STREAMS, _SERVER)
+        for table in (_STRINGS, _KEYS, _LISTS, _HASHES, _SETS, _STREAMS)
         for case in redis_cases(Growth.CONSTANT, table)
     ),
     *redis_cases(Growth.LOGARITHMIC, _LOGARITHMIC),
+]
+"""The cases that use a small part of their keys."""
+CASES = [
+    *ON_PARTS,
+    *redis_cases(Growth.CONSTANT, _SERVER),
     *redis_cases(Growth.LINEAR, _LINEAR),
     *redis_cases(Growth.LINEAR, _DOCUMENTS),
     *redis_cases(Growth.LINEARITHMIC, _LINEARITHMIC),

@@ -66,6 +66,6 @@ def bench_delete_first(measure: Measure, stored: Callable[[], Tree]) -> None:
     assert measure.fresh(delete, stored, operations=BATCH) == ITEMS - BATCH
 
 
-def bench_values(measure: Measure, stored: Callable[[], Tree]) -> None:
-    """Read all values in order. Time per value."""
-    assert len(measure.fresh(lambda tree: tree.values(0, ITEMS), stored, operations=ITEMS)) == ITEMS
+def bench_items(measure: Measure, stored: Callable[[], Tree]) -> None:
+    """Read all items in order. Time per item."""
+    assert len(measure.fresh(lambda tree: tree.items(0, ITEMS), stored, operations=ITEMS)) == 2 * ITEMS

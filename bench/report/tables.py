@@ -32,7 +32,6 @@ SIZES = {
     "size-100k": "--keys 100000",
     "size-1m": "--keys 1000000",
     "size-10m": "--keys 10000000",
-    "size-4x-memory": "--keys 2200000 --value-bytes 1000 --memory-mib 512",
 }
 """The arguments of bench.cluster.sizes."""
 
@@ -109,13 +108,8 @@ def _resources(results: Results) -> Rows:
 def _stores(results: Results) -> Iterator[tuple[str, str, Results]]:
     """Yield the size, the name and the figures of each store that bench.cluster.sizes has measured."""
     for name in SIZES:
-        size = results[name]["parameters"]
-        keys = f"{size['keys']:,}"
-        if size["memory_mib"]:
-            keys += f" of {size['value_bytes']:,} bytes, in {size['memory_mib']} MiB"
         for store in "fastkv", "Valkey":
-            if store.lower() in results[name]:
-                yield keys, store, results[name][store.lower()]
+            yield f"{results[name]['parameters']['keys']:,}", store, results[name][store.lower()]
 
 
 def _setup(results: Results) -> Rows:

@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 import sys
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from typing import Any
 
@@ -110,13 +110,28 @@ SMALL_SETTINGS = {"raft": {"election_timeout_ms": TOLERANT_ELECTION_MS}, "storag
 
 
 @pytest.mark.needs("redis-server")
-def test_sizes_cover_a_checkpoint_and_give_both_stores_the_same_work(tmp_path: Path) -> None:
-    found = results_of("sizes", tmp_path, *SMALL_SIZE, f"--settings={json.dumps(SMALL_SETTINGS)}")
+def test_sizes_cover_a_checkpoint_and_give_both_stores_the_same_rounds(tmp_path: Path) -> None:
+    found = results_of("sizes", tmp_path, *SMALL_SIZE, "--runs=2", f"--settings={json.dumps(SMALL_SETTINGS)}")
     ours, theirs = found["fastkv"], found["valkey"]
     assert ours["checkpoints"] >= 1
     assert len(ours["writes_per_s"]) == len(theirs["writes_per_s"])
-    assert ours["writes_before_restart"] == theirs["writes_before_restart"]
+    assert len(ours["p999_ms"]) == len(theirs["p999_ms"]) == 2
     assert all(each[name] > 0 for each in (ours, theirs) for name in ("anonymous_mb", "disk_mb", "restart_s"))
+
+
+def test_restart(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "bench.cluster.restart", "--keys=2000", "--updates=100", f"--data-dir={tmp_path}"]
+    subprocess.run([*command, f"--output={tmp_path / 'result.json'}"], cwd=ROOT, timeout=200, check=True)
+    found = json.loads((tmp_path / "result.json").read_text())["start"]
+    assert found["read_bytes"] >= found["store_read_bytes"] >= found["store_bytes"] > 0, "a small store is verified"
+
+
+@pytest.mark.needs("kvrocks")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create cgroups")
+def test_cold_keys_are_measured_beside_kvrocks(tmp_path: Path) -> None:
+    found = results_of("cold", tmp_path, "--keys=1000", "--seconds=0.2", "--rate=500")["stores"]
+    for system, load in product(("fastkv", "Kvrocks"), ("writes", "reads")):
+        assert all(found[system][load][name][0] > 0 for name in ("per_s", "cpu_us", "p99_beside_cold_ms"))
 
 
 @pytest.mark.parametrize("load", [(), ("--zadd",)], ids=["strings", "zadd"])
