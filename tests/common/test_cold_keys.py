@@ -21,6 +21,9 @@ VALUE = b"v" * 400_000      # it has its own pages, and no cache keeps it
 def node(tmp_path_factory):
     options = {"in_process": True, "etcd": HAS_ETCD, "settings": {"limits": {"request_timeout_ms": 600_000}}}
     with running_cluster(tmp_path_factory.mktemp("cold"), 1, **options) as cluster:
+        store = cluster.leader().runtime.store
+        # As if it exceeded memory. Otherwise, any fetch may also load the keys that a test needs cold (ADR 191).
+        store._resident_bytes, store.get.fits_in_memory = 0, False
         yield cluster.leader()
 
 
