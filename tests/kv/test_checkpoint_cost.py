@@ -127,8 +127,9 @@ def test_the_replay_time_includes_the_work_of_small_entries() -> None:
     assert harness.checkpointer.is_due
 
 
-def test_a_checkpoint_hurries_while_the_replay_time_grows(monkeypatch: pytest.MonkeyPatch) -> None:
-    harness, started = large_store(replay_ns=1000 * checkpointer.ENTRY_REPLAY_NS), []
+@pytest.mark.parametrize("limit", [{"replay_ns": 1000 * checkpointer.ENTRY_REPLAY_NS}, {"log_bytes": 20_000}], ids=str)
+def test_a_checkpoint_hurries_while_the_log_grows(monkeypatch: pytest.MonkeyPatch, limit: dict[str, int]) -> None:
+    harness, started = large_store(**limit), []
     monkeypatch.setattr(harness.store, "checkpoint", lambda changes, meta, done: started.append(changes))
     harness.fill(*names(1000))
     harness.checkpointer.start()
