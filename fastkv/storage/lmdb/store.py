@@ -83,6 +83,8 @@ log = logging.getLogger(__name__)
 
 SPARE_READERS = 16
 SPARE_BYTES = 1 << 20
+FETCHES_OF_A_START = 32
+"""These load no further pages, because a node that is about to serve needs the disk (docs/adr/0191)."""
 RELEASE_S = 0.2
 """How long a file system may take to report the space of a closed file as free."""
 MIRROR_TIMEOUT_S = 5.0
@@ -151,7 +153,7 @@ class LmdbStore:
         self._cluster = cluster
         self._node_id = node_id
         self._post_to_loop = post_to_loop
-        self._resident_bytes = resident_bytes
+        self._resident_bytes, self._fetches = resident_bytes, 0
         self._max_views = max_views
         self._verify_bytes = verify_bytes
         self._on_checkpoint = on_checkpoint
@@ -277,7 +279,8 @@ class LmdbStore:
         """Load these keys and spans, with their tree pages, into the page cache; see `kv.store.Store`."""
         self._fetching = self._fetcher.submit(self.get.fetch, wanted)
         self._fetching.add_done_callback(lambda _: self._post_to_loop(done))
-        if self.get.fits_in_memory:
+        self._fetches += 1
+        if self.get.fits_in_memory and self._fetches > FETCHES_OF_A_START:
             self._fetching = self._fetcher.submit(self.get.warm)
 
     def system_records(self) -> Iterator[tuple[bytes, bytes]]:

@@ -10,6 +10,7 @@ from fastkv._core.state.apply import Table
 from fastkv._core.state.store.store_lookup import Span
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.lmdb.format import DATA_FILE
+from fastkv.storage.lmdb.store import FETCHES_OF_A_START
 from tests.framework.cluster import eventually
 from tests.framework.page_cache import cached_bytes, evict
 from tests.kv.machine import delete, segment
@@ -82,7 +83,8 @@ def test_fetches_load_all_of_a_store_only_if_it_fits_in_memory(tmp_path, fits_in
             opened.store.fetch([keys[0]], lambda: None)
             opened.run_one()
             cached.append(cached_bytes(file) / opened.store.used_bytes)
-        assert cached[0] < 0.2
+        assert cached[FETCHES_OF_A_START - 1] < 0.01
+        assert cached[FETCHES_OF_A_START] < 0.2
         if fits_in_memory:
             eventually(lambda: opened.store.is_warm(Span(keys[0], b"", False, len(keys), 1 << 30)))
         assert cached_bytes(file) / opened.store.used_bytes < (1.2 if fits_in_memory else 0.01)
