@@ -16,6 +16,8 @@ pytestmark = pytest.mark.integration
 REFUSED = PermissionDenied, Unauthenticated
 
 
+@pytest.mark.long
+@pytest.mark.sample(*(f"threads-{api}" for api in ("Binary", "Http", "Redis", "Etcd", "Gateway")), "processes-Redis")
 def test_a_replaced_password_ends_the_access_of_open_connections_and_watches(secure, api):
     add_user(secure, name := uuid4().hex, "a", password="leaked")
     node = secure.followers()[0]

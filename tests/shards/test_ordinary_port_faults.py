@@ -104,6 +104,8 @@ def test_a_reply_that_was_lost_with_its_node_is_found_in_the_log(deployment, con
     assert worker(f"lrange {HIGH}q 0 -1") == [b"second"]
 
 
+@pytest.mark.long
+@pytest.mark.sample
 @pytest.mark.parametrize("source", ["a", "b"], ids=["of the client's shard", "of another shard"])
 def test_a_split_is_only_a_pause(deployment, connect, source):
     """The upper halves of a and b begin at the slots 4096 and 12288."""
@@ -228,6 +230,7 @@ def rotate(cluster):
     change(cluster, remove="password", name="app", password=PASSWORD)
 
 
+@pytest.mark.long
 def test_a_connection_outlives_the_rotation_of_its_password_but_not_its_replacement(tmp_path, connect):
     with Deployment(tmp_path, secure=True) as deployment:
         a, b = deployment.start(a=1, b=1)
@@ -245,6 +248,7 @@ def test_a_connection_outlives_the_rotation_of_its_password_but_not_its_replacem
             assert admin.get(HIGH) == b"2"
 
 
+@pytest.mark.long
 def test_without_tls_a_connection_ends_with_its_password(deployment, connect):
     """Its node could not prove its user to another shard any more."""
     a, _ = deployment.start(a=1, b=1)

@@ -22,7 +22,9 @@ SCRIPTED = "redis-old-overlay"
 """It is too rare for any plan. `test_redis.py` brings it about step by step."""
 
 
-@pytest.mark.parametrize("name", SAMPLE)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.long] if name in RARE else []) for name in SAMPLE]
+)
 def test_a_short_run_catches_a_bug(name: str) -> None:
     assert seeds_until_caught(name, limit=40, operations=500, nodes=3, hunted=True)
 

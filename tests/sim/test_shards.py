@@ -65,11 +65,13 @@ def test_a_new_shard_continues_from_the_time_of_its_source():
     assert Deployment(0, faults=False, cancels=0, standby_ahead_ms=HOUR_MS).run(attempts=1).outcomes == ["done"]
 
 
+@pytest.mark.long
 def test_a_seed_repeats_its_run():
     first, second = (Deployment(4).run() for _ in range(2))
     assert first.events.count == second.events.count
 
 
+@pytest.mark.long
 def test_members_join_a_standby():
     assert "done" in [Deployment(seed, cancels=0, **SLOW_JOINS).run(1).outcomes[0] for seed in range(3)]
 
@@ -158,10 +160,13 @@ BUGS = {
         mock.patch.object(ClusterTime, "inherit"), "early expiry", {"standby_ahead_ms": HOUR_MS},
     ),
 }  # fmt: skip
+SLOW_BUGS = {"a standby expires keys", "the source takes its slots back alone"}
 
 
 @pytest.mark.interpreted
-@pytest.mark.parametrize("name", BUGS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.long] if name in SLOW_BUGS else []) for name in BUGS]
+)
 def test_a_planted_bug_is_caught(name):
     patch, violation, options = BUGS[name]
     with patch, pytest.raises(Violation, match=violation):
