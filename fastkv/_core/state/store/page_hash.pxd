@@ -26,6 +26,8 @@ cdef extern from *:
         }
         *(fastkv_words *)out = first;
         *(fastkv_words *)(out + 4) = second;
+        /* GCC omits this at -O1. Without it, Intel's CPUs run all later SSE code of the thread several times slower. */
+        __builtin_ia32_vzeroupper();
     }
     #else
     #define fastkv_has_wide_sums() 0
