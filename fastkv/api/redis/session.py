@@ -73,7 +73,7 @@ class ClientRegistry:
         self.cursors = cursors
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()
-        budget = MemoryBudget.of(service.config.limits.memory_bytes)
+        self.budget = budget = MemoryBudget.of(service.config.limits.memory_bytes)
         service.scripts.budget_bytes = budget.share(16)
         self.counts = SubscriberCounts(service.peers, channels, budget.share(32), service.gaps.note_left_out)
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages

@@ -15,7 +15,6 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
-from fastkv.config.memory_budget import MemoryBudget
 from fastkv.config.names import REDIS_NAMES
 from fastkv.config.parsers import SIZES
 from fastkv.config.settings import MAX_REDIS_TIMEOUT_S
@@ -59,7 +58,7 @@ def _values(session: Session) -> Mapping[str, object]:
         "lua-time-limit": limits.request_duration_ms,
         "maxclients": limits.connections,
         "maxmemory": quota_bytes,
-        "maxmemory-clients": MemoryBudget.of(limits.memory_bytes).client_bytes,
+        "maxmemory-clients": session.clients.budget.client_bytes,
         "maxmemory-policy": policy,
         NOTIFICATIONS: "AKE",
         "port": session.info.local_port,

@@ -16,7 +16,6 @@ from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
 from fastkv.api.redis.service_call import call_service, to_reply, try_service
 from fastkv.api.redis.session import Session
-from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import FastKVError, error_for
 from fastkv.service.requests.command_request import CommandRequest
 from fastkv.service.requests.paged_deletion import Patience, delete_in_batches
@@ -78,8 +77,7 @@ async def _flush(session: Session, command: list[bytes], databases: Sequence[int
 
 def _exceeds_memory(session: Session, databases: Iterable[int]) -> bool:
     live_bytes = session.service.status().live_bytes
-    budget = MemoryBudget.of(session.service.config.limits.memory_bytes)
-    return sum(live_bytes.get(db, 0) for db in databases) > budget.share(1, MAX_ATOMIC_BYTES)
+    return sum(live_bytes.get(db, 0) for db in databases) > session.clients.budget.share(1, MAX_ATOMIC_BYTES)
 
 
 async def _may_fit_one_entry(session: Session, databases: Iterable[int]) -> bool:
