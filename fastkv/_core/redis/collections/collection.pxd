@@ -71,7 +71,7 @@ cdef int likely_pages(uint8_t key_type, Key head, Key argument, uint32_t* hashes
 cpdef bytes hashed(bytes name)
 # The same, as a result of `Context.join`.
 cdef Key with_hash(Context c, Key name) except *
-# Return the flat items of a tree with hashed keys, about `count` from `cursor`, and advance that. It is 0 at both ends.
+# Return about `count` flat items from `cursor`, without their hashes, and advance that. It is 0 at both ends.
 cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count, bint long_values)
 # Encode a score in SCORE_BYTES that sort as the numbers do. Negative zero becomes zero.
 cpdef bytes encode_score(double score)

@@ -295,7 +295,7 @@ cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count, bint long_v
         stop = cursor_position(tree, cursor[0])     # keys with the same hash are returned together
     if stop == tree.count:
         cursor[0] = 0
-    return tree.items(start, stop, long_values)
+    return tree.items(start, stop, long_values, HASH_BYTES)
 
 
 cpdef bytes encode_score(double score):

@@ -58,8 +58,9 @@ cdef class Tree:
     cpdef bytes key_at(self, Py_ssize_t position)
     cpdef bytes value_at(self, Py_ssize_t position)
     # Return the items in [start, stop) as a flat list: key, value, key, value, … Raises Abort if that exceeds the limit
-    # on intermediate results, so use a cursor for a long range. Without `long_values`, those appear empty.
-    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop, bint long_values=*)
+    # on intermediate results, so use a cursor for a long range. Without `long_values`, those appear empty. Each
+    # key lacks its first `skipped_bytes`.
+    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop, bint long_values=*, Py_ssize_t skipped_bytes=*)
     cpdef int insert_at(self, Py_ssize_t position, bytes key, bytes value) except -1
     cpdef int replace_at(self, Py_ssize_t position, bytes value) except -1
     cpdef int delete_range(self, Py_ssize_t start, Py_ssize_t stop) except -1

@@ -131,13 +131,15 @@ cdef class Tree:
         cdef Node path = self.seek_at(position)
         return key_bytes(self.value(path))
 
-    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop, bint long_values=True):
+    cpdef list items(self, Py_ssize_t start, Py_ssize_t stop, bint long_values=True, Py_ssize_t skipped_bytes=0):
         cdef TreeCursor cursor = visit_range(self, start, stop)
         cdef Py_ssize_t nbytes = 0
         cdef list result = []
         cdef bytes key, value
+        cdef Key whole
         while cursor.advance():
-            key = key_bytes(cursor.key())
+            whole = cursor.key()
+            key = key_bytes(skip(whole, min(skipped_bytes, whole.nbytes)))
             value = key_bytes(cursor.value()) if long_values or not value_page(cursor.leaf.item(cursor.index)) else b""
             nbytes += len(key) + len(value) + 2 * OBJECT_BYTES
             self.store.pages.check(Limit.INTERMEDIATE_MEMORY, nbytes)

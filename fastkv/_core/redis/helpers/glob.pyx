@@ -111,6 +111,9 @@ cdef inline Match new_match(bytes pattern, Key text):
 cdef bint matches(Pages pages, bytes pattern, Key text) except -1:
     cdef Match m = new_match(pattern, text)
     cdef int outcome = UNDECIDED
+    if m.pattern_bytes == 1 and m.pattern[0] == b"*":
+        pages.spend(1)
+        return True
     while outcome == UNDECIDED:
         m.steps = 0
         outcome = advance(&m, SLICE_STEPS)

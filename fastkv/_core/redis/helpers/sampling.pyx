@@ -27,8 +27,8 @@ cdef enum:
     MOVED_BYTES = 128               # and for each number that the shuffle has moved
 
 
-cdef Py_ssize_t total_bytes(list elements) except -1:
-    cdef Py_ssize_t nbytes = 0
+cdef Py_ssize_t stored_bytes(list elements) except -1:
+    cdef Py_ssize_t nbytes = HASH_BYTES * len(elements) // 2
     cdef bytes element
     for element in elements:
         nbytes += len(element)
@@ -44,7 +44,7 @@ cdef list scan_page(
     bint* no_values=NULL,
 ):
     cdef list items, more, found = []
-    cdef bytes name, pattern = None
+    cdef bytes pattern = None
     cdef int64_t count = DEFAULT_SCAN_COUNT
     cdef Py_ssize_t nbytes, i = 3
     cursor[0] = to_cursor(arguments[2])
@@ -66,15 +66,16 @@ cdef list scan_page(
         i += 2
     cdef bint with_values = no_values == NULL or not no_values[0]
     items = scan_hashed(tree, cursor, min(count, MAX_SCAN_COUNT), with_values)
-    nbytes = total_bytes(items)
+    nbytes = stored_bytes(items)
     while cursor[0] and tree.count <= whole_count and nbytes <= SMALL_BYTES:
         more = scan_hashed(tree, cursor, DEFAULT_SCAN_COUNT, with_values)
-        nbytes += total_bytes(more)
+        nbytes += stored_bytes(more)
         items += more
+    if pattern is None:
+        return items
     for i in range(0, len(items), 2):
-        name = (<bytes>items[i])[HASH_BYTES:]
-        if pattern is None or matches(c.workspace, pattern, borrow(name)):
-            found.append(name)
+        if matches(c.workspace, pattern, borrow(items[i])):
+            found.append(items[i])
             found.append(items[i + 1])
     return found
 
