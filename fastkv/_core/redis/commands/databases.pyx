@@ -5,7 +5,7 @@ and has many, it leaves them to range deletions (`api/redis/commands/databases.p
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, PRIVATE_DB, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u32
@@ -26,6 +26,7 @@ from fastkv._core.redis.staging.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIR
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.shards.slots cimport UNCHECKED, hash_slot
+from fastkv._core.state.store.trie cimport CHUNK_BYTES
 
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.declarations.command_spec import Spec
@@ -48,6 +49,8 @@ cdef enum:
     MAX_SCAN_COUNT = 100_000        # COUNT is a hint
     FOUND_KEY_BYTES = 48            # counted for each key besides its length
     DEFAULT_COUNT = 10
+    DESCENTS = 3                    # in each tree, for one guess of RANDOMKEY
+    MAX_GUESSES = 32
     MAX_DIRECT_FLUSH_BYTES = 4 << 20    # in the log, for which a full disk has little room
 
 DIRECT_FLUSH = b"flush:direct"
@@ -103,12 +106,14 @@ cdef class Search:
         if c.workspace.table.slots is not None and c.workspace.table.slots.is_restored:
             raise Abort(c.shared.redirect(0), Status.NO_SLOTS)
 
+    cdef bytes internal_end(self):
+        cdef KeyBuffer buffer
+        return key_bytes(to_internal_end(self.c.db, self.end, len(self.end), &buffer))
+
     cdef bytes read(self, bytes start, int64_t limit):
         """Examine `limit` applied keys from `start`, and changed ones among them. Return the last if more follow."""
         cdef Workspace workspace = self.c.workspace
-        cdef KeyBuffer buffer
-        cdef bytes chunk, last = None, first = internal(self.c.db, start), position = first
-        cdef bytes end = key_bytes(to_internal_end(self.c.db, self.end, len(self.end), &buffer))
+        cdef bytes chunk, last = None, first = internal(self.c.db, start), position = first, end = self.internal_end()
         cdef bint is_page = limit < UNLIMITED
         cdef Py_ssize_t count
         while position < end and limit > 0:
@@ -140,6 +145,17 @@ cdef class Search:
             if changes.find(key) == NULL:
                 self.add(to_user(key.at, key.nbytes), record_type(record), record_lease(record))
         return key_bytes(key)
+
+    cdef int add_guess(self, bytes key) except -1:
+        """Add an internal key if it exists. For a long one, add those that follow its start."""
+        cdef Key record
+        if len(key) > CHUNK_BYTES:
+            self.read(key_bytes(to_user(key, CHUNK_BYTES)), MIN_CHUNK_KEYS)
+        elif self.c.workspace.changes.find(borrow(key)) != NULL:
+            self.add_changed(key, key + b"\0")
+        elif self.c.workspace.table.locate_record(key, len(key), &record.at, &record.nbytes):
+            self.add(to_user(key, len(key)), record_type(record.at), record_lease(record.at))
+        return 0
 
     cdef int add_changed(self, bytes start, bytes end) except -1:
         cdef Py_ssize_t before = len(self.found)
@@ -230,23 +246,36 @@ cdef int scan(Context c, Arguments arguments) except -1:
     return search.write_found()
 
 
-cdef bytes random_position(Context c, bytes first):
-    """Return a position between a key and the database's last applied key, which must exist."""
-    cdef bytes last = c.workspace.table.scan_now(internal(c.db, first), internal(c.db + 1, b""), 1, 0, True, True)[2]
-    cdef Py_ssize_t shared = 0
-    last = key_bytes(to_user(last, len(last)))
-    while shared < min(len(first), len(last)) and first[shared] == last[shared]:
-        shared += 1
-    low, high = [int.from_bytes(key[shared:shared + 8].ljust(8, b"\0"), "big") for key in (first, last)]
-    return first[:shared] + (low + c.random() % (high - low + 1)).to_bytes(8, "big")
+cdef bytes guess_key(Context c, bytes start, bytes end):
+    """Return a random internal key that a memtable or the store has had, or None. It may be outside [start, end).
+
+    Sparse subtrees get too many descents. So each descent is weighted by the number of keys that it stands for.
+    """
+    cdef Keyspace table = c.workspace.table
+    cdef double weight, total = 0
+    cdef bytes key, chosen = None
+    cdef int _
+    for _ in range(DESCENTS):
+        samples = [] if table.store_lookup is None else table.store_lookup.sample(start, end, c.random())
+        for memtable in table.active, table.flushing:
+            if memtable is not None and (sample := memtable.sample(start, end, c.random())):
+                samples.append(sample)
+        for weight, key in samples:
+            total += weight
+            if c.random() / <double>UINT64_MAX * total <= weight:
+                chosen = key
+    return chosen
 
 
 cdef int randomkey(Context c, Arguments arguments) except -1:
-    """Choose among the first keys, and those after a random position if there are more."""
+    """Guess until a key exists. If there are few keys, or most are deleted, choose among the first ones."""
     cdef Search search = Search(c, b"*")
-    cdef bytes last = search.read(FIRST_KEY, PAGE_KEYS)
-    if last is not None:
-        search.read(random_position(c, last), PAGE_KEYS)
+    cdef bytes key, last = b"", start = internal(c.db, FIRST_KEY), end = search.internal_end()
+    cdef int guesses = MAX_GUESSES if count_keys(c) > MIN_CHUNK_KEYS else 0
+    while guesses and not search.found:
+        key, guesses = guess_key(c, start, end), guesses - 1
+        if key is not None and start <= key < end:
+            search.add_guess(key)
     while last is not None and not search.found:
         last = search.read(last + b"\0", PAGE_KEYS)
     return c.reply.bulk(search.found[c.random() % <uint64_t>len(search.found)] if search.found else None)

@@ -351,6 +351,23 @@ cdef class Memtable(Arena):
             found += has_only_tombstones(leaf_at(self.root, (i + 0.5) / <int>SAMPLED_LEAVES))
         return self.count * found // <int>SAMPLED_LEAVES
 
+    def sample(self, bytes start not None, bytes end not None, uint64_t random):
+        """Descend at random towards [start, end). Return (estimated keys there, a key that may be outside), or None."""
+        self.insert_pending()
+        cdef Node* node = self.root
+        cdef bint has_start = True, has_end = True      # a search needs a key within the node's bounds
+        cdef double estimate = 1
+        cdef int first, last, chosen
+        while node.count:
+            first = max(count_not_above(node, start, len(start)) - 1, 0) if has_start else 0
+            last = max(count_not_above(node, end, len(end)) - 1, first) if has_end else node.count - 1
+            chosen, estimate = first + random % (last - first + 1), estimate * (last - first + 1)
+            if node.leaf:
+                return estimate, (<const char*>slot_key(node.slots[chosen]))[:node.slots[chosen].key_len]
+            has_start, has_end = has_start and chosen == first, has_end and chosen == last
+            node, random = node.children[chosen], random // (last - first + 1)
+        return None
+
     def items(self):
         """Iterate in key order over (key, newest record or None if deleted). The table must not change meanwhile."""
         return MemtableItems(self)

@@ -13,6 +13,7 @@ any reachable page.
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.math cimport pow
 from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memset
@@ -61,6 +62,7 @@ cdef enum:
     SHORT_SPAN_PAGES = 8            # of the tree; only a longer span gains from the pages that a fault reads around
     RESIDENCY_TTL_S = 8                   # how long a resident page is assumed to stay resident
     RESIDENCY_TTL_PAGES = 1024      # nor once this many pages have been read from the disk, which evict others
+    ASSUMED_FANOUT = 50             # of a page that a sample does not read
     EPOCHS = 255
     BLOCK_PAGES = 128               # of a store that fits in memory: one `mincore` call covers this many
     WARMED_BLOCKS = 32              # a step of warming ends after this many,
@@ -543,6 +545,56 @@ cdef class LmdbSearch(StoreLookup):
             read_byte(self.map + offset)
             offset += min(self.page_bytes, KERNEL_PAGE_BYTES)
         return FOUND
+
+    # -- samples -----------------------------------------------------------------------------------------------------
+
+    def sample(self, bytes start not None, bytes end not None, uint64_t random):
+        """Return the result of `Memtable.sample` for each tree. It is a guess: nothing is verified or read from disk.
+
+        A key of more than CHUNK_BYTES may be only the start of several.
+        """
+        cdef list samples = []
+        bounds = db0_range(start, end)
+        if bounds is not None and (found := self.sample_tree(self.data, bounds[0], bounds[1], random)):
+            samples.append((found[0], internal_key(0, found[1])))
+        if found := self.sample_tree(self.extended, b"\0" + start, b"\0" + end, random):
+            samples.append((found[0], found[1][<int>ROOT_BYTES:]))
+        return samples
+
+    cdef tuple sample_tree(self, Tree tree, bytes start, bytes end, uint64_t random):
+        cdef uint64_t page = tree.root
+        cdef const uint8_t* at
+        cdef const uint8_t* node
+        cdef Key key = borrow(start)
+        cdef double estimate = 1
+        cdef Py_ssize_t first, count, chosen
+        cdef int below
+        if page == NO_PAGE:
+            return None
+        for below in range(tree.depth - 1, -1, -1):
+            if self.check_pages(page, 1, self.current_epoch()) != FOUND:
+                return estimate * pow(ASSUMED_FANOUT, below + 1), key_bytes(key)
+            at = self.map + page * self.page_bytes
+            if PAGE_HEADER + 2 * node_count(at) > <Py_ssize_t>self.page_bytes:
+                return None
+            first = self.position_of(at, start, below > 0) if start else 0
+            count = (self.position_of(at, end, below > 0) + 1 if end else node_count(at)) - first
+            if first < 0 or count < 1 or (node := self.node_at(at, first + (chosen := random % count))) == NULL:
+                return None
+            start, end = start if chosen == 0 else b"", end if chosen == count - 1 else b""
+            if node_key_bytes(node):        # the first one of a branch is empty
+                key = Key(node + NODE_HEADER, node_key_bytes(node))
+            page, estimate, random = child_of(node), estimate * count, random // count
+        return estimate, key_bytes(key)
+
+    cdef Py_ssize_t position_of(self, const uint8_t* at, bytes key, bint is_branch) noexcept:
+        """Return the position of the result of `search_page`, or -1."""
+        cdef bint equal = False
+        cdef const uint8_t* node = self.search_page(at, key, len(key), is_branch, &equal)
+        cdef Py_ssize_t position = -1 if node == NULL else node_count(at) - 1
+        while position > 0 and at + node_offset(at, position) != node:
+            position -= 1
+        return position
 
     # -- keys --------------------------------------------------------------------------------------------------------
 

@@ -42,6 +42,31 @@ def test_commands_see_only_the_selected_database(served, conn):
     assert "SWAPDB is not supported" in str(conn("swapdb 0 1"))
 
 
+@pytest.mark.parametrize("db", [0, 1])
+def test_randomkey_spreads_over_the_store_and_the_memtable(tmp_path, db):
+    def names(prefix):
+        return {f"{prefix}{number}".encode(): "v" for number in range(3000)}
+
+    groups = [names("a:"), names("user:session:"), {b"%d" % n + b"-" * 600: "v" for n in range(3000)}, names("new:")]
+    with running_node(tmp_path) as node, redis_client(node, db=db) as client, redis_client(node, db=2) as other:
+        other.mset(names("other:"))
+        for group in *groups[:-1], names("deleted:"), {"zzz": "v"}:
+            client.mset(group)
+        machine = node.runtime.machine
+        node.call(machine.checkpointer.start)
+        node.until(lambda: not machine.table.is_flushing)
+        client.mset(groups[-1])
+        client.delete(*names("deleted:"))
+        pipeline = client.pipeline(transaction=False)
+        for _ in range(2000):
+            pipeline.randomkey()
+        chosen = set(pipeline.execute())
+    assert chosen <= {b"zzz"}.union(*groups)
+    counts = [len(chosen & group.keys()) for group in groups]
+    assert min(counts) > 40         # 460 if it were uniform, and 100 in a tree with both long and short keys
+    assert sum(counts) > 1500
+
+
 def test_info_counts_each_database(conn: Client) -> None:
     for command in ("set a 1 ex 100", "set b 1 ex 100", "set c 1", "set d 1", "move b 10", "move c 10", "move d 2"):
         conn(command)
