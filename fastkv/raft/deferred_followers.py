@@ -3,7 +3,8 @@
 In a cluster of three, the leader and the faster follower commit. Sending each batch to the third member too costs two
 messages, several wake-ups and an fsync that no client waits for. So a follower that a commit did not need receives the
 following entries in one batch at the next tick, and a follower that a read round did not need is left out of the
-following rounds. After the tick, all followers race again.
+following rounds. After the tick, all followers race again. A deferred follower may still win with what it was sent
+earlier. That ends its deferral, or too few followers would be left for a quorum.
 
 A race and the batch before it cost two syncs, so a tick saves nothing below several commits per tick. If commits are
 that sparse, or the CPUs are contended, entries are therefore deferred until the next heartbeat, unless commits stall or
@@ -49,18 +50,29 @@ class DeferredFollowers:
         """Return whether a deferred follower has not been sent the whole log."""
         return any(progress.next <= last_index and peer in self.entries for peer, progress in followers.items())
 
-    def committed(self, index: int, followers: dict[str, Progress]) -> None:
-        """Defer the followers that were sent the committed entry but have not acknowledged it.
+    def committed(self, index: int, followers: dict[str, Progress]) -> bool:
+        """Defer the followers that were sent the committed entry but lack it. Return whether a deferral has ended.
 
         Followers that were not sent the entry are catching up, and must not be delayed.
         """
         self._commits += 1
+        has_resumed = False
         for peer, progress in followers.items():
-            if progress.match < index < progress.next and progress.state == REPLICATE:
-                self.entries.add(peer)
+            if progress.match < index:
+                if index < progress.next and progress.state == REPLICATE:
+                    self.entries.add(peer)
+            elif peer in self.entries:
+                self.entries.remove(peer)
+                has_resumed = True
+        return has_resumed
 
-    def confirmed(self, round_number: int, peers: tuple[str, ...], acked_rounds: dict[str, int]) -> None:
-        """Defer the followers that have not acknowledged a confirmed round."""
+    def confirmed(self, round_number: int, peers: tuple[str, ...], acked_rounds: dict[str, int]) -> tuple[str, ...]:
+        """Defer the followers that have not acknowledged a confirmed round. Return those whose deferral has ended."""
+        resumed: tuple[str, ...] = ()
         for peer in peers:
             if acked_rounds.get(peer, 0) < round_number:
                 self.rounds.add(peer)
+            elif peer in self.rounds:
+                self.rounds.remove(peer)
+                resumed += (peer,)
+        return resumed

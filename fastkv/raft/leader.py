@@ -428,7 +428,9 @@ def _acknowledged(raft: Raft, state: LeaderState, node_id: str, round_number: in
         if state.reads.in_flight:
             confirm_reads(raft, state, confirmed)
             if raft.parameters.defers_followers and node_id != raft.node_id:
-                state.deferred.confirmed(confirmed, state.prompt_peers, state.reads.acked_rounds)
+                for peer in state.deferred.confirmed(confirmed, state.prompt_peers, state.reads.acked_rounds):
+                    if state.reads.in_flight:
+                        _send_heartbeat(raft, state, peer)
 
 
 def confirm_reads(raft: Raft, state: LeaderState, round_number: int) -> None:
@@ -455,7 +457,7 @@ def maybe_commit(raft: Raft, state: LeaderState) -> None:
         state.uncommitted.committed(index)
         state.reads.committed()
         if raft.parameters.defers_followers and state.transfer is None:
-            state.deferred.committed(index, state.progress)
+            state.replicate_due |= state.deferred.committed(index, state.progress)
         conf_change.maybe_finish_change(raft, state)
         leader_transfer.maybe_send_timeout_now(raft, state)
 

@@ -100,6 +100,19 @@ def test_a_deferred_follower_replaces_one_that_stalls(busy):
     assert appends(busy.propose("x")) == [("c", 6, 6)]
 
 
+@pytest.mark.parametrize("is_withheld", [False, True])
+def test_a_deferred_follower_that_overtakes_the_other_takes_its_place(is_withheld):
+    member = leader()
+    member.propose("x")
+    member.propose("x")
+    member.acknowledge("b", 2)
+    sent = member.propose("x") if is_withheld else []
+    sent += member.acknowledge("c", 3)
+    sent += [] if is_withheld else member.propose("x")
+    assert [each for each in appends(sent) if each[0] == "c"] == [("c", 4, 4)]
+    assert appends(member.propose("x")) == [("c", 5, 5)]
+
+
 @pytest.mark.parametrize(
     "event",
     [
@@ -146,6 +159,23 @@ def test_a_round_goes_to_the_fastest_followers_and_at_the_next_tick_to_the_other
     assert [(m.to, m.context) for m in of_kind(member.tick(), HEARTBEAT)] == [("b", 2)]
     member.receive(HEARTBEAT_REPLY, "b", 1, context=2)
     assert member.reads == [ReadState(1, 1), ReadState(2, 1)]
+
+
+@pytest.mark.parametrize(("others", "first", "second"), [("bc", "b", "c"), ("bcde", "bc", "db")])
+def test_rounds_go_on_to_a_majority_after_a_deferred_follower_has_overtaken_another(others, first, second):
+    member = leader(others)
+    for context in 1, 2:
+        member.raft.read(context)
+        member.act()
+    for peer in first:
+        member.receive(HEARTBEAT_REPLY, peer, 1, context=1)
+    member.raft.read(3)
+    sent = member.act()
+    for peer in second:
+        sent += member.receive(HEARTBEAT_REPLY, peer, 1, context=2)
+    assert {m.to for m in of_kind(sent, HEARTBEAT) if m.context == 3} >= set(second)
+    member.raft.read(4)
+    assert {m.to for m in member.act()} == set(second)
 
 
 @pytest.mark.parametrize(("silent_ticks", "role"), [(19, FOLLOWER), (20, PRE_CANDIDATE)])
