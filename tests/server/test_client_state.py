@@ -183,7 +183,7 @@ FIELDS = {
     Subscriber: "_held _id _info _registry _unconfirmed connection names",
     WatchedKeys: "revisions slots",
     Tracker: "client id mode pending permissions prefixes redirect",
-    ClientRegistry: "_first_id backups channels counts denials scripts invalidations listing monitor pause "
+    ClientRegistry: "_first_id backups budget channels counts denials scripts invalidations listing monitor pause "
     "changing_users masters may_spublish run_id script_messages service sessions started_at stats stats_at_reset "
     "cursors remote_notifications",
     RedisServer: "clients _config _encryption _guests _listeners _next_changes _node _service _slot_follower "
