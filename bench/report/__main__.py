@@ -18,6 +18,7 @@ BENCHMARKS = {
     "compare": "compare --systems etcd,fastkv-etcd,fastkv-resp-lease,fastkv --seconds 5 --rounds 3 "
     f"--loads {','.join(sorted(LOADS))},lease-get-c1,http-get-c64,http-put-c64",
     **{name: f"cluster.sizes {arguments} --valkey {{valkey}}" for name, arguments in SIZES.items()},
+    "cold": "cluster.cold --rounds 8",
     "commands": f"cluster.redis_commands --commands {','.join(COMMANDS)} --variants many,many-pipelined "
     "--seconds 5 --valkey {valkey}",
     "cpu": f"cluster.redis_cpu --commands {','.join(COMMANDS)} --rounds 5 --valkey {{valkey}}",

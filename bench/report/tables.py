@@ -31,6 +31,7 @@ RESP_LOADS = RESP_WRITES | {
 SIZES = {
     "size-100k": "--keys 100000",
     "size-1m": "--keys 1000000",
+    "size-5m": "--keys 5000000 --runs 5",
     "size-10m": "--keys 10000000",
 }
 """The arguments of bench.cluster.sizes."""
@@ -93,8 +94,18 @@ def _grpc(results: Results) -> Rows:
 def _sizes(results: Results) -> Rows:
     yield "Keys", "Store", "Writes per second", "p99.9 at 5,000 per second, ms", "Reads per second", "Failed"
     for keys, store, found in _stores(results):
-        spreads = (with_range(found[name]) for name in ("writes_per_s", "p999_ms", "reads_per_s"))
-        yield keys, store, *spreads, f"{found['failed']:,}"
+        p999_ms = "; ".join(map(figure, found["p999_ms"]))
+        yield keys, store, mean(found["writes_per_s"]), p999_ms, median(found["reads_per_s"]), f"{found['failed']:,}"
+    for store, found in results["cold"]["stores"].items():      # this benchmark stops at the first failure
+        yield "Beyond memory", store, mean(found["writes"]["per_s"]), "", median(found["reads"]["per_s"]), "0"
+
+
+def _cold(results: Results) -> Rows:
+    yield "Store", "Load", "p99, ms", "CPU, µs", "Read, kB", "Written, kB", "p99 beside hot keys", "Beside all keys"
+    for load, (store, found) in product(("writes", "reads"), results["cold"]["stores"].items()):
+        costs = (mean(found[load][name]) for name in ("cpu_us", "read_kb", "written_kb"))
+        hot_ms = (median(found[load][f"p99_beside_{others}_ms"]) for others in ("hot", "cold"))
+        yield store, load, median(found[load]["p99_ms"]), *costs, *hot_ms
 
 
 def _resources(results: Results) -> Rows:
@@ -240,8 +251,8 @@ def _transfers(results: Results) -> Rows:
 TABLES: dict[str, Callable[[Results], Rows]] = {
     table.__name__[1:]: table
     for table in (
-        _redis, _grpc, _setup, _sizes, _resources, _latency, _grpc_latency, _apis, _leases, _commands, _queues, _etcd,
-        _scaling, _shards, _overhead, _pauses, _sites, _documents, _distance, _transfers,
+        _redis, _grpc, _setup, _sizes, _resources, _cold, _latency, _grpc_latency, _apis, _leases, _commands, _queues,
+        _etcd, _scaling, _shards, _overhead, _pauses, _sites, _documents, _distance, _transfers,
     )
 }  # fmt: skip
 
