@@ -103,7 +103,7 @@ def _sizes(results: Results) -> Rows:
 def _cold(results: Results) -> Rows:
     yield "Store", "Load", "p99, ms", "CPU, µs", "Read, kB", "Written, kB", "p99 beside hot keys", "Beside all keys"
     for load, (store, found) in product(("writes", "reads"), results["cold"]["stores"].items()):
-        costs = (mean(found[load][name]) for name in ("cpu_us", "read_kb", "written_kb"))
+        costs = (round(mean(found[load][name]), 1) for name in ("cpu_us", "read_kb", "written_kb"))
         hot_ms = (median(found[load][f"p99_beside_{others}_ms"]) for others in ("hot", "cold"))
         yield store, load, median(found[load]["p99_ms"]), *costs, *hot_ms
 
