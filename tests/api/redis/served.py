@@ -50,7 +50,8 @@ class Served:
     def change_users(self, **change: Any) -> None:
         """Set a user, a role or a token. A password must be hashed."""
         done: Future[tuple[int, object]] = Future()
-        request = {"do": "rules", **change}
+        # The authenticator adds `secured`. Without it, the node submits a change of its own, which may refuse the next.
+        request = {"do": "rules", "secured": bool(self.node.runtime.config.auth.enabled), **change}
         self.node.call(lambda: self.node.runtime.node.admin(request, lambda *reply: done.set_result(reply)))
         assert done.result(PATIENCE_S)[0] == Status.OK, done.result()
 
