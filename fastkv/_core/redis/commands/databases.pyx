@@ -146,11 +146,11 @@ cdef class Search:
                 self.add(to_user(key.at, key.nbytes), record_type(record), record_lease(record))
         return key_bytes(key)
 
-    cdef int add_guess(self, bytes key) except -1:
-        """Add an internal key if it exists. For a long one, add those that follow its start."""
+    cdef int add_guess(self, bytes key, bint is_cold) except -1:
+        """Add an internal key if it exists. If it is long or begins a page on disk, add those from its start on."""
         cdef Key record
-        if len(key) > CHUNK_BYTES:
-            self.read(key_bytes(to_user(key, CHUNK_BYTES)), MIN_CHUNK_KEYS)
+        if is_cold or len(key) > CHUNK_BYTES:
+            self.read(key_bytes(to_user(key, min(len(key), <Py_ssize_t>CHUNK_BYTES))), MIN_CHUNK_KEYS)
         elif self.c.workspace.changes.find(borrow(key)) != NULL:
             self.add_changed(key, key + b"\0")
         elif self.c.workspace.table.locate_record(key, len(key), &record.at, &record.nbytes):
@@ -246,24 +246,24 @@ cdef int scan(Context c, Arguments arguments) except -1:
     return search.write_found()
 
 
-cdef bytes guess_key(Context c, bytes start, bytes end):
-    """Return a random internal key that a memtable or the store has had, or None. It may be outside [start, end).
+cdef tuple guess_key(Context c, bytes start, bytes end):
+    """Return the arguments of `add_guess` for a random key. The key may be None, deleted, or outside [start, end).
 
     Sparse subtrees get too many descents. So each descent is weighted by the number of keys that it stands for.
     """
     cdef Keyspace table = c.workspace.table
     cdef double weight, total = 0
-    cdef bytes key, chosen = None
+    cdef tuple chosen = None, False
     cdef int _
     for _ in range(DESCENTS):
         samples = [] if table.store_lookup is None else table.store_lookup.sample(start, end, c.random())
         for memtable in table.active, table.flushing:
             if memtable is not None and (sample := memtable.sample(start, end, c.random())):
-                samples.append(sample)
-        for weight, key in samples:
+                samples.append((*sample, False))
+        for weight, key, is_cold in samples:
             total += weight
             if c.random() / <double>UINT64_MAX * total <= weight:
-                chosen = key
+                chosen = key, is_cold
     return chosen
 
 
@@ -273,9 +273,10 @@ cdef int randomkey(Context c, Arguments arguments) except -1:
     cdef bytes key, last = b"", start = internal(c.db, FIRST_KEY), end = search.internal_end()
     cdef int guesses = MAX_GUESSES if count_keys(c) > MIN_CHUNK_KEYS else 0
     while guesses and not search.found:
-        key, guesses = guess_key(c, start, end), guesses - 1
+        key, is_cold = guess_key(c, start, end)
+        guesses -= 1
         if key is not None and start <= key < end:
-            search.add_guess(key)
+            search.add_guess(key, is_cold)
     while last is not None and not search.found:
         last = search.read(last + b"\0", PAGE_KEYS)
     return c.reply.bulk(search.found[c.random() % <uint64_t>len(search.found)] if search.found else None)

@@ -549,16 +549,17 @@ cdef class LmdbSearch(StoreLookup):
     # -- samples -----------------------------------------------------------------------------------------------------
 
     def sample(self, bytes start not None, bytes end not None, uint64_t random):
-        """Return the result of `Memtable.sample` for each tree. It is a guess: nothing is verified or read from disk.
+        """Return the result of `Memtable.sample` for each tree, and whether the descent ended at a page on disk.
 
-        A key of more than CHUNK_BYTES may be only the start of several.
+        It is a guess: nothing is verified or read from disk. A key of more than CHUNK_BYTES may be only the start of
+        several.
         """
         cdef list samples = []
         bounds = db0_range(start, end)
         if bounds is not None and (found := self.sample_tree(self.data, bounds[0], bounds[1], random)):
-            samples.append((found[0], internal_key(0, found[1])))
+            samples.append((found[0], internal_key(0, found[1]), found[2]))
         if found := self.sample_tree(self.extended, b"\0" + start, b"\0" + end, random):
-            samples.append((found[0], found[1][<int>ROOT_BYTES:]))
+            samples.append((found[0], found[1][<int>ROOT_BYTES:], found[2]))
         return samples
 
     cdef tuple sample_tree(self, Tree tree, bytes start, bytes end, uint64_t random):
@@ -573,7 +574,7 @@ cdef class LmdbSearch(StoreLookup):
             return None
         for below in range(tree.depth - 1, -1, -1):
             if self.check_pages(page, 1, self.current_epoch()) != FOUND:
-                return estimate * pow(ASSUMED_FANOUT, below + 1), key_bytes(key)
+                return estimate * pow(ASSUMED_FANOUT, below + 1), key_bytes(key), True
             at = self.map + page * self.page_bytes
             if PAGE_HEADER + 2 * node_count(at) > <Py_ssize_t>self.page_bytes:
                 return None
@@ -585,7 +586,7 @@ cdef class LmdbSearch(StoreLookup):
             if node_key_bytes(node):        # the first one of a branch is empty
                 key = Key(node + NODE_HEADER, node_key_bytes(node))
             page, estimate, random = child_of(node), estimate * count, random // count
-        return estimate, key_bytes(key)
+        return estimate, key_bytes(key), False
 
     cdef Py_ssize_t position_of(self, const uint8_t* at, bytes key, bint is_branch) noexcept:
         """Return the position of the result of `search_page`, or -1."""

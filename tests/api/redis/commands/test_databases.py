@@ -18,6 +18,7 @@ from tests.api.redis.client import OK, Client, parse, scanned, store
 from tests.api.redis.served import Served
 from tests.framework.clients import redis_client
 from tests.framework.in_process import running_node
+from tests.storage.page_cache import evict_store
 
 NO_DATABASE = "ERR no database is selected because SELECT failed; select one from 0 to 15"
 
@@ -65,6 +66,22 @@ def test_randomkey_spreads_over_the_store_and_the_memtable(tmp_path, db):
     counts = [len(chosen & group.keys()) for group in groups]
     assert min(counts) > 40         # 460 if it were uniform, and 100 in a tree with both long and short keys
     assert sum(counts) > 1500
+
+
+@pytest.mark.parametrize("db", [0, 1])
+def test_randomkey_spreads_over_a_store_whose_pages_are_evicted(tmp_path, db):
+    names = {f"k:{number}".encode(): "v" * 500 for number in range(10_000)}
+    with running_node(tmp_path) as node, redis_client(node, db=db) as client:
+        client.mset(names)
+        machine, store = node.runtime.machine, node.runtime.store
+        for _ in range(2):      # a checkpoint may be in progress
+            node.call(machine.checkpointer.start)
+            node.until(lambda: not machine.table.is_flushing)
+        store._resident_bytes, store.get.fits_in_memory = 0, False
+        evict_store(store)
+        chosen = {client.randomkey() for _ in range(300)}
+    assert chosen <= names.keys()
+    assert len(chosen) > 250        # 295 if it were uniform
 
 
 def test_info_counts_each_database(conn: Client) -> None:
