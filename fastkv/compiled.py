@@ -30,7 +30,7 @@ _BY_DIRECTORY = {
     "server/connections": "client_memory",
     "server/links": "peer_frames peer_link",
     "server/monitoring": "stall_monitor",
-    "service/cross_shard": "access command_exchange command_routes guest_commands",
+    "service/cross_shard": "access command_exchange command_lane command_routes guest_commands",
     "service/reports": "request_metrics",
     "service/requests": "key_value results",
     "storage/wal": "format index wal",

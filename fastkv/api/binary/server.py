@@ -69,6 +69,7 @@ REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backu
 """The permissions for requests that do not operate on keys. `NodeService.admin` checks ADMIN requests itself."""
 LARGE_REPORTS = ("usage", "clients", "slowlog")
 """The ADMIN requests that wait in the work queue, together with their HTTP routes."""
+REDIS_BATCH = bytes([Ask.REDIS_BATCH])
 TLS_REQUIRED_FRAME = encode_frame(
     Opcode.ERROR, FrameFlag.RESPONSE, Status.UNAUTHENTICATED, 0,
     b"this node requires TLS: pass the cluster's CA certificate as `tls` or --ca",
@@ -397,6 +398,10 @@ class BinaryServer:
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
         """Handle a client request that bypasses the ingress, which has checked `db`."""
         received_us = self._service.stats.now_us
+        if opcode == Opcode.SHARD and body.startswith(REDIS_BATCH):
+            reply = partial(self._reply_now, connection, request_id, received_us)
+            self._service.guest_commands.handle_request(connection, connection.caller, body, reply)
+            return
         if is_http(opcode, body):
             self._http_requests.handle_request(connection, opcode, request_id, body)
             return
@@ -425,10 +430,7 @@ class BinaryServer:
             self._admin(connection, request_id, body)
         elif opcode == Opcode.SHARD:
             reply = partial(self._reply, connection, request_id, opcode, received_us=received_us)
-            if body[:1] == bytes([Ask.REDIS_BATCH]):
-                reply = partial(self._reply_now, connection, request_id, received_us)
-                self._service.guest_commands.handle_request(connection, connection.caller, body, reply)
-            elif body[:1] == bytes([Ask.REDIS_COMMAND]):
+            if body[:1] == bytes([Ask.REDIS_COMMAND]):
                 self._redis_parts.handle_request(connection, body[1:], db, reply)
             else:
                 self._service.shards.handle_request(connection.caller, body, reply)

@@ -1,7 +1,8 @@
 """Batches the Redis requests that this node's clients have for other shards, as the ingress does for its own.
 
-A *route* leads to one shard as one user. `_core/redis/connection/dispatcher.pyx` adds requests to its open batches, and
-`command_exchange` has them executed. The shard keeps the copies of their pops while it hears from the route.
+A *route* leads to one shard as one user. `_core/redis/connection/dispatcher.pyx` adds requests to its open batches,
+`command_lane` closes them, and `command_exchange` has them executed. The shard keeps the copies of their pops while it
+hears from the route.
 """
 
 import asyncio
@@ -22,6 +23,7 @@ from fastkv.node.redis.pending_commands import BlockedCommand
 from fastkv.node.requests.pending_batch import DONE
 from fastkv.service.cross_shard.access import Forwarder, RemoteAccess
 from fastkv.service.cross_shard.command_exchange import Exchange
+from fastkv.service.cross_shard.command_lane import Lane
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.cross_shard.route_pops import RoutePops
 from fastkv.service.requests.redis_commands import RedisCommands
@@ -33,13 +35,6 @@ TIMEOUT_SHARE: Final = 0.58
 """The part of the request timeout for a batch. Its connections wait at least 0.6, and could not tell *not done*."""
 PAUSE_S: Final = 0.02
 """How long a request waits if no shard accepts its slot."""
-MAX_OPEN_ITERATIONS: Final = 16
-RETURN_ITERATIONS: Final = 4
-"""How long the clients of the previous batch get to join the next one."""
-FULL_REQUESTS: Final = 64
-"""A smaller batch waits for more requests, because each batch costs as much as ten of them."""
-MAX_WAIT_S: Final = 0.004
-"""How long a slow batch may delay the next one."""
 TICK_S: Final = 0.25
 IDLE_TICKS: Final = 120
 
@@ -158,7 +153,6 @@ class Route:
         self, common: Common, budget: Budget, numbers: Iterator[int], identity: Identity, shard: Shard
     ) -> None:
         self._common, self._budget, self._identity, self.shard = common, budget, identity, shard
-        self._batch_bytes = common.config.raft.open_limit_bytes
         self.bitmap = b""
         """The slots of the shard. Connections reuse the route for these, until it is emptied to make them ask again."""
         self.tickets = PopTickets()
@@ -168,12 +162,8 @@ class Route:
         sender = int.from_bytes(blake2b(name, digest_size=8, salt=salt).digest(), "little")
         timeout_s = TIMEOUT_SHARE * common.config.limits.request_timeout_ms / 1000
         self._exchange = Exchange(self._access, sender, numbers, common.scripts, timeout_s)
-        self._open: list[CommandBatch | None] = [None, None]
-        """The open batch of reads, and that of writes."""
-        self._running = [0, 0]
-        """The number of unfinished batches of these two kinds."""
-        self._latest: list[asyncio.Future[None] | None] = [None, None]
-        """The end of the latest batch of each."""
+        self._reads = Lane(common.config.raft.open_limit_bytes, common.spawn, self._send_reads)
+        self._writes = Lane(common.config.raft.open_limit_bytes, common.spawn, self._send_writes)
         self._blocked_count = self._idle_ticks = 0
 
     def _access(self) -> RemoteAccess:
@@ -182,7 +172,7 @@ class Route:
     @property
     def busy(self) -> bool:
         """Whether a batch is in progress, or the shard has yet to learn the fate of a pop."""
-        return any((*self._running, self._blocked_count, self._pops.busy))
+        return any((self._reads.running, self._writes.running, self._blocked_count, self._pops.busy))
 
     async def run(self, on_idle: Callable[[], object]) -> None:
         """Keep in touch with the leader while it may have pops of this node. End after a while without requests."""
@@ -191,36 +181,25 @@ class Route:
             is_needed = self._blocked_count or self._pops.busy or self.tickets.is_held
             self.tickets.is_held, self.bitmap = False, b""
             self._idle_ticks = 0 if self.busy else self._idle_ticks + 1
-            if is_needed and not self._running[True]:
+            if is_needed and not self._writes.running:
                 self._pops.add_keep_alive(self.open(True))
         on_idle()
 
     def open(self, writes: bool) -> CommandBatch:
         """Return the batch to which to add a request."""
-        batch = self._open[writes]
-        if batch is None or batch.nbytes > self._batch_bytes:
-            batch = self._open[writes] = CommandBatch()
-            self._running[writes] += 1
-            self._common.spawn(self._run_batch(batch, writes))
-        return batch
+        return (self._writes if writes else self._reads).open()
 
-    async def _run_batch(self, batch: CommandBatch, writes: bool) -> None:
-        """Send a batch. The task starts once the event loop has read the input of all connections."""
-        ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        previous, self._latest[writes] = self._latest[writes], ended
-        try:
-            await _let_grow(batch, previous)
-            if self._open[writes] is batch:
-                self._open[writes] = None
-            if writes:
-                self._common.tickets.end_group()
-                self._pops.add_to(batch)
-            batch.close()
-            if len(batch):      # its members may have timed out
-                await self._execute(batch, Mode.WRITES if writes else Mode.READS, batch.nbytes)
-        finally:
-            self._running[writes] -= 1
-            _resolve(ended)
+    async def _send_reads(self, batch: CommandBatch) -> None:
+        batch.close()
+        if len(batch):      # its members may have timed out
+            await self._execute(batch, Mode.READS, batch.nbytes)
+
+    async def _send_writes(self, batch: CommandBatch) -> None:
+        self._common.tickets.end_group()
+        self._pops.add_to(batch)
+        batch.close()
+        if len(batch):
+            await self._execute(batch, Mode.WRITES, batch.nbytes)
 
     async def _execute(
         self, batch: CommandBatch, mode: Mode, nbytes: int, blocked: BlockedCommand | None = None
@@ -257,24 +236,3 @@ class Route:
                 timer.cancel()
         if blocked.on_end is not None:
             blocked.on_end(status)
-
-
-async def _let_grow(batch: CommandBatch, previous: asyncio.Future[None] | None) -> None:
-    """Keep a small batch open until the previous one ends, and then while each iteration of the loop adds to it."""
-    if previous is not None and not previous.done() and len(batch) < FULL_REQUESTS:
-        timer = asyncio.get_running_loop().call_later(MAX_WAIT_S, _resolve, previous)
-        await previous
-        timer.cancel()
-        for _ in range(RETURN_ITERATIONS):
-            await asyncio.sleep(0)
-    size = 0
-    for _ in range(MAX_OPEN_ITERATIONS):
-        if not size < len(batch) < FULL_REQUESTS:
-            break
-        size = len(batch)
-        await asyncio.sleep(0)
-
-
-def _resolve(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
