@@ -7,7 +7,7 @@ from typing import Any
 from redis import Connection
 
 from bench.growth.cases import Case, Step, fill_in
-from bench.large_keys.inputs import Command
+from bench.large_keys.inputs import PART, Command
 from bench.processes import Servers
 
 TIMEOUT_S = 120.0
@@ -36,7 +36,7 @@ class Server:
                 self._exchange(self._connection.pack_commands(part), len(part))
                 part, count = [], 0
             part.append(command)
-            count += len(command)
+            count += PART if command[0] == "EVAL" else len(command)     # a script adds that many elements
         if part:
             self._exchange(self._connection.pack_commands(part), len(part))
 
