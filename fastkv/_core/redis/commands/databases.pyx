@@ -253,7 +253,7 @@ cdef tuple guess_key(Context c, bytes start, bytes end):
     """
     cdef Keyspace table = c.workspace.table
     cdef double weight, total = 0
-    cdef tuple chosen = None, False
+    cdef tuple chosen = (None, False)
     cdef int _
     for _ in range(DESCENTS):
         samples = [] if table.store_lookup is None else table.store_lookup.sample(start, end, c.random())
