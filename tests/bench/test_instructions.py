@@ -14,6 +14,7 @@ ROUNDS = 40
 """On a busy machine, most rounds include the messages of a tick."""
 
 
+@pytest.mark.long
 @pytest.mark.timeout(1500)
 def test_no_count_has_grown(tmp_path):
     recorded = json.loads(instructions.RECORDED.read_text()).get(instructions.python_build())
