@@ -55,10 +55,10 @@ UNPACED_REPLAY_SHARE: Final = 0.35
 SPARE_RETRIES: Final = 5
 """The memory of a stored memtable is kept for the next one for this many retry intervals."""
 
-CACHE_WARM_KEYS_PER_TICK = 2000
-"""Keys copied from a flushed memtable into the cache per tick. This takes a few tenths of a millisecond."""
+WARM_KEYS = 4000
+"""Each call of `tick` copies this many keys from a stored memtable into the cache, in less than a millisecond."""
 
-URGENT_WARM_KEYS_PER_TICK = 20_000
+URGENT_WARM_KEYS = 20_000
 """The same while the next checkpoint is due, because it cannot start before the copy is complete."""
 
 SLOW_RETRIES = 30
@@ -330,7 +330,7 @@ class Checkpointer:
             raise fatal
         if self._table.is_flushing:
             is_awaited = self.is_behind or self._table.active_bytes >= self._due_bytes
-            self._table.warm_cache(URGENT_WARM_KEYS_PER_TICK if is_awaited else CACHE_WARM_KEYS_PER_TICK)
+            self._table.warm_cache(URGENT_WARM_KEYS if is_awaited else WARM_KEYS)
         self.lags = self._frozen is not None and self._frozen.pace_writes(passed, self._reserve_used)
         self._retry_in -= passed
         self._writing_ticks += passed

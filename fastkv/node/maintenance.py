@@ -36,8 +36,8 @@ class Maintenance:
         self._check_disk()
         parts.recent_reads.send(parts.ticks.now)
         self._peers.broadcast_status()
-        is_disk_short = parts.admission.disk_state > 0
-        parts.idle.maintenance_done(is_awaited=parts.admission.needs_pause, is_disk_short=is_disk_short)
+        is_awaited = parts.admission.needs_pause or parts.backpressure.is_behind
+        parts.idle.maintenance_done(is_awaited=is_awaited, is_disk_short=parts.admission.disk_state > 0)
         self._update_membership(passed)
         parts.batcher.update_wakeup(parts.ticks.now)
         parts.sender.flush()

@@ -8,7 +8,7 @@ import pytest
 from fastkv._core.codes import RECORD_HEADER_BYTES, Kind
 from fastkv._core.state.apply import CorruptEntry
 from fastkv._core.state.state_hash import hash_of
-from fastkv.kv.checkpointer import CACHE_WARM_KEYS_PER_TICK, HARD_LIMIT
+from fastkv.kv.checkpointer import HARD_LIMIT, WARM_KEYS
 from fastkv.kv.store import StoreFull, StoreMeta, StorePinned
 from tests.kv.machine import Harness, delete, put, segment
 from tests.reference.state_machine import State
@@ -154,7 +154,7 @@ def test_age_resets_with_each_checkpoint() -> None:
 
 def test_the_cache_absorbs_a_checkpoint_sooner_while_writes_wait() -> None:
     harness = Harness(memtable_bytes=1, cache_bytes=1 << 20)
-    harness.fill(*(b"%d" % number for number in range(5 * CACHE_WARM_KEYS_PER_TICK)))
+    harness.fill(*(b"%d" % number for number in range(5 * WARM_KEYS)))
     harness.checkpoint()
     harness.fill(b"b")
     assert harness.checkpointer.over_limit
@@ -164,7 +164,7 @@ def test_the_cache_absorbs_a_checkpoint_sooner_while_writes_wait() -> None:
 
 def test_no_checkpoint_is_due_while_the_cache_absorbs_the_last_one() -> None:
     harness = Harness(log_bytes=1, cache_bytes=1 << 20)
-    harness.fill(*(b"%d" % number for number in range(CACHE_WARM_KEYS_PER_TICK + 100)))
+    harness.fill(*(b"%d" % number for number in range(WARM_KEYS + 100)))
     harness.checkpoint()
     harness.fill(b"b")
     assert not harness.checkpointer.is_due

@@ -98,6 +98,8 @@ class Bench:
         memtable_bytes: int = 1 << 20,
         prompt_watches: bool = False,
         loaded_ticks: int = 1,
+        sparse_ticks: int = 1,
+        idle_ticks: int = 1,
         slice_work: int = SLICE_WORK,
         history_bytes: int = 64 << 20,
         own_limits: RequestLimits | None = None,
@@ -157,6 +159,8 @@ class Bench:
             lease_reads=lease_reads,
             prompt_watches=prompt_watches,
             loaded_ticks=loaded_ticks,
+            sparse_ticks=sparse_ticks,
+            idle_ticks=idle_ticks,
             protocol_version=protocol_version,
         )
         self.clock_ns = NO_TIME + 1     # the first time that a heartbeat can carry

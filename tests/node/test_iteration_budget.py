@@ -164,3 +164,41 @@ def test_a_node_that_applies_entries_in_every_tick_is_under_load_although_it_run
         bench.node.tick()
         maintained.append(history.now - before)
     assert maintained == [0, 0, 3, 3, 3, 6]
+
+
+def count_maintenance(bench: Bench, ticks: int, iterations: int) -> int:
+    """Return in how many of these ticks maintenance runs, with this many iterations before each."""
+    times = {bench.machine.table.history.now}
+    for _ in range(ticks):
+        for _ in range(iterations):
+            bench.node.run_iteration()
+        bench.node.tick()
+        times.add(bench.machine.table.history.now)
+    return len(times) - 1
+
+
+def in_a_checkpoint() -> Bench:
+    bench = with_large_values(0, loaded_ticks=3, sparse_ticks=6, idle_ticks=24)
+    bench.put(b"k", VALUE)
+    bench.node.run_iteration()
+    bench.sync()
+    bench.machine.checkpointer.start()
+    bench.ticks(24)
+    assert bench.machine.checkpointer.is_pending
+    return bench
+
+
+@pytest.mark.parametrize("iterations", [0, 2])
+def test_a_checkpoint_does_not_run_maintenance_in_every_tick(iterations: int) -> None:
+    assert count_maintenance(in_a_checkpoint(), 24, iterations) == 4
+
+
+@pytest.mark.parametrize("iterations", [0, 2])
+def test_maintenance_runs_in_every_tick_while_writes_wait_for_a_checkpoint(iterations: int) -> None:
+    bench = in_a_checkpoint()
+    bench.put(b"large", bytes(2 << 20))
+    bench.node.run_iteration()
+    bench.sync()
+    bench.ticks(6)
+    assert bench.machine.checkpointer.is_behind
+    assert count_maintenance(bench, 24, iterations) == 24

@@ -54,6 +54,7 @@ class IdleTracker:
         self._log_bytes = 0
         self._had_commits = False
         self._is_disk_short = False
+        self._is_awaited = False
         self._needs_every_tick = True
         self._applied_index = raft.applied_index
         self.iterations = 0
@@ -74,7 +75,7 @@ class IdleTracker:
         is_loaded = self.iterations >= LOADED_ITERATIONS or self._raft.applied_index > self._applied_index
         self.iterations = 0
         self._applied_index = self._raft.applied_index
-        if is_loaded and passed < self._parameters.loaded_ticks and not self._machine.table.is_flushing:
+        if is_loaded and passed < self._parameters.loaded_ticks and not self._is_awaited:
             return False
         self._interval = self._interval or self.maintenance_ticks()
         return passed >= self._interval
@@ -82,12 +83,13 @@ class IdleTracker:
     def maintenance_done(self, *, is_awaited: bool = False, is_disk_short: bool = False) -> None:
         """Record a maintenance run. If nothing changed since the previous run, the next one can wait.
 
-        With `is_awaited`, other nodes wait for a change that only maintenance notices.
+        With `is_awaited`, writes wait for a change that only maintenance notices.
         """
         raft, checkpointer = self._raft, self._machine.checkpointer
-        is_storing = checkpointer.is_pending or checkpointer.stored_index != self._stored_index
+        is_freeing = checkpointer.stored_index != self._stored_index or (checkpointer.is_pending and is_disk_short)
         is_upgrading = raft.membership.version < self._parameters.protocol_version
-        self._needs_every_tick = is_awaited or is_storing or is_upgrading
+        self._is_awaited = is_awaited
+        self._needs_every_tick = is_awaited or is_freeing or is_upgrading
         self._had_commits = raft.commit_index != self._commit_index
         self._is_disk_short = is_disk_short
         self._commit_index = raft.commit_index
@@ -110,11 +112,15 @@ class IdleTracker:
 
     def maintenance_ticks(self) -> int:
         """Return how many ticks may pass between maintenance runs."""
-        if self._needs_every_tick or self._machine.table.is_flushing or self._machine.is_applying:
-            return 1        # checkpoints, log compaction and the cache need every tick
+        if self._needs_every_tick or self._machine.is_applying:
+            return 1
         if self._fetch.active or self._installer.busy or self._eligibility.draining:
             return 1
         ticks = self._parameters.idle_ticks
+        if self._machine.checkpointer.is_pending:       # a run in every tick would cost more than the checkpoint
+            ticks = min(ticks, self._parameters.sparse_ticks)
+        elif self._machine.table.is_flushing:           # each run copies a part of it into the cache
+            ticks = min(ticks, self._parameters.loaded_ticks)
         if self._had_commits or self._raft.commit_index != self._commit_index or self.busy:
             if not self._is_sparse:
                 return 1

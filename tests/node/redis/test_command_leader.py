@@ -25,7 +25,7 @@ def submit(lab: Lab, machine: Machine, command: str) -> RedisRequest:
 
 def stall_followers(elections: float) -> tuple[Lab, Machine]:
     """Return a cluster and its leader, which has an entry that it cannot commit for this long."""
-    lab = Lab(1, max_disk_lag_ticks=10_000, patience=PATIENCE, **ORDERLY)
+    lab = Lab(1, max_disk_lag_ticks=10_000, patience=PATIENCE, clock_rates=(1.0, 1.0), **ORDERLY)
     leader = lab.ready()
     lab.pass_time(2)
     for follower in lab.others(leader):
