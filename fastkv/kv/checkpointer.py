@@ -375,7 +375,7 @@ class Checkpointer:
         """Return the fraction of the checkpoint's time budget used, by memtable growth; 1 if a caller is waiting.
 
         A large store may use all the time until writes would block: the longer one checkpoint takes, the more changes
-        share the next. But until it ends, a restart has to replay the changes of both.
+        share the next. But until it ends, a restart has to replay the changes of both, and a mirror lags.
         """
         budget_bytes = self._hard_limit_bytes - self._policy.memtable_bytes
         if self._waiters or self._is_disk_short:
@@ -385,6 +385,7 @@ class Checkpointer:
             2 * self._active_store_bytes / self.unstored_limit_bytes,
             self._replay_ns / self._policy.replay_ns,
             self.log_bytes / max(1, self.log_limit_bytes),
+            2 * self._writing_ticks / (SLOW_RETRIES * self._policy.retry_ticks) if self._policy.has_mirror else 0,
         )
 
     def _checkpoint_done(self, error: BaseException | None) -> None:

@@ -138,6 +138,20 @@ def test_a_checkpoint_hurries_while_the_log_grows(monkeypatch: pytest.MonkeyPatc
     assert started[0].urgent()
 
 
+@pytest.mark.parametrize("has_mirror", [False, True])
+def test_a_checkpoint_hurries_before_its_mirror_is_reported_as_slow(monkeypatch, has_mirror) -> None:
+    harness, started = large_store(has_mirror=has_mirror), []
+    monkeypatch.setattr(harness.store, "checkpoint", lambda changes, meta, done: started.append(changes))
+    harness.fill(*names(1000))
+    harness.checkpointer.start()
+    list(started[0].data())
+    assert not started[0].urgent()
+    while not started[0].urgent() and harness.checkpointer._writing_ticks < 1000:
+        harness.ticks(1)
+    assert started[0].urgent() == has_mirror
+    assert not harness.checkpointer.store_away
+
+
 @pytest.mark.parametrize(("entries", "lags"), [(200, False), (600, True)])
 def test_writes_wait_for_a_checkpoint_that_the_replay_time_outruns(monkeypatch, entries, lags) -> None:
     harness, started = large_store(replay_ns=1000 * checkpointer.ENTRY_REPLAY_NS), []

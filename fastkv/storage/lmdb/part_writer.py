@@ -15,7 +15,7 @@ from fastkv.storage.lmdb.format import META_KEY, encode_meta
 from fastkv.storage.lmdb.key_trees import KeyWriter
 from fastkv.storage.lmdb.write_batches import throttled_batches, write_entries
 
-PART_BYTES = 2 << 20
+PART_BYTES = 512 << 10
 """A part ends once its records, and the pages that they are in, reach this size. A sync of the log may wait for it."""
 KEYS_PER_PAGE = 8
 """Assumed if the pages are not known. If each key has its own, a part is this many times too large."""

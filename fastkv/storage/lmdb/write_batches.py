@@ -18,7 +18,7 @@ BATCH_PAUSE_S = 0.0005
 MAX_PAUSE_S = 0.01
 BACKOFF_FACTOR = 8
 """A pause grows by this multiple of the time that the batch waited for a CPU or the GIL, which others then need."""
-BUSY_PAUSE_S = 0.03
+BUSY_PAUSE_S = 0.1
 BUSY_SHARE = 0.08
 """A patient writer pauses for BUSY_PAUSE_S while the process' other threads use more than this share of a core."""
 LOAD_INTERVAL_S = 0.2
