@@ -27,6 +27,8 @@ LENGTH_BOUNDARIES = (127, 16_383, 2_097_151, 268_435_455)
 LISTPACK_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 """Map the first byte of an integer to its size."""
 PLAIN_NODE = 1
+STREAM_VERSIONS = {15: 1, 19: 2, 21: 3, 26: 4, 27: 5}
+"""Maps the kind of a record to the version of the streams' format."""
 DELETED, SAME_FIELDS = 1, 2
 """The flags of a stream entry."""
 UNKNOWN_COUNT = MAX_ID_PART = (1 << 64) - 1
@@ -242,6 +244,11 @@ def _stream_group(version: int, cursor: Cursor) -> Iterator[Row]:
 def _stream(version: int, cursor: Cursor) -> Iterator[Row]:
     for _ in range(cursor.length()):
         yield from _stream_node(cursor.string(), list(cursor.cells(_listpack)))
+    yield from stream_state(version, cursor)
+
+
+def stream_state(version: int, cursor: Cursor) -> Iterator[Row]:
+    """Yield the rows that follow a stream's entries."""
     added, last_id, highest_deleted = cursor.length(), _id(cursor), b"0-0"
     if version >= 2:
         _, highest_deleted, added = _id(cursor), _id(cursor), cursor.length()
@@ -278,6 +285,6 @@ DECODERS: dict[int, tuple[str, Decoder]] = {
     VALKEY_EXPIRING_HASH: ("hash", _valkey_expiring_hash),
     EXPIRING_HASH: ("hash", _expiring_hash),
     PACKED_EXPIRING_HASH: ("hash", _packed_expiring_hash),
-    **{kind: ("stream", partial(_stream, version)) for version, kind in enumerate((15, 19, 21, 26, 27), 1)},
+    **{kind: ("stream", partial(_stream, version)) for kind, version in STREAM_VERSIONS.items()},
 }
 """The type and the decoder for each kind of record."""

@@ -19,7 +19,7 @@ from fastkv._core.redis.collections.member_index cimport add_member
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport lease_until
 from fastkv._core.redis.commands.stream_state cimport (
-    MIN_ID, Consumer, Group, Pending, Stream, add_consumer, as_stream, decode_id, new_pending, pack_fields, to_id,
+    Consumer, Group, Pending, Stream, add_consumer, as_stream, decode_id, new_pending, to_id,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.helpers.arguments cimport to_integer
@@ -32,10 +32,11 @@ from fastkv._core.redis.declarations.command_spec import Spec
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.helpers.payload import PayloadCursor
 from fastkv._core.redis.helpers.rdb_writer import RdbWriter
+from fastkv._core.redis.helpers.stream_nodes import add_entries
 from fastkv._core.redis.json.normalize import normalize
 from fastkv._core.redis.declarations.key_specs import ONE_KEY
 from fastkv.rdb import documents, kinds
-from fastkv.rdb.values import DECODERS, INVALID_DATA
+from fastkv.rdb.values import DECODERS, INVALID_DATA, STREAM_VERSIONS, stream_state
 
 cdef bytes BAD_DATA = b"ERR Bad data format"
 cdef dict KEY_TYPES = {
@@ -154,20 +155,15 @@ cdef int add_plain_elements(Context c, Collection target, cursor) except -1:
     return 0
 
 
-cdef int fill_stream(Context c, Stream stream, rows) except -1:
-    """Add the rows of a stream, which arrive in the order that `rdb/values.py` describes."""
-    cdef bytes tag, entry_id, top = MIN_ID
+cdef int add_stream_state(Stream stream, rows) except -1:
+    """Add the rows that follow the entries of a stream, in the order that `rdb/values.py` describes."""
+    cdef bytes tag, top = stream.last_id()
     cdef Group group = None
     cdef Consumer consumer = None
     cdef Pending pending
     for row in rows:
         tag = row[0]
-        if tag == b"entry":
-            entry_id = to_id(row[1])
-            require(entry_id > top and len(row) > 2)
-            top = entry_id
-            stream.entries.append(borrow(top), pack_fields(c, Arguments(list(row)), 2))
-        elif tag == b"state":
+        if tag == b"state":
             stream.last, stream.max_deleted = decode_id(to_id(row[1])), decode_id(to_id(row[3]))
             stream.entries_added = to_int64(row[2])
             require(stream.last_id() >= top and stream.entries_added >= <uint64_t>stream.entries.count)
@@ -210,7 +206,8 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
     target.lease = lease
     if target.key_type == KeyType.TYPE_STREAM:
         stream = as_stream(c, target)
-        fill_stream(c, stream, _checked_rows(c, decode(cursor)))
+        add_entries(c, stream, cursor)
+        add_stream_state(stream, _checked_rows(c, stream_state(STREAM_VERSIONS[kind], cursor)))
         stream.save()
     else:
         if kind in PLAIN_KINDS:

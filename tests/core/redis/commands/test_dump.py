@@ -53,6 +53,8 @@ def fill_with_extremes(call):
         call("xadd", "stream/lengths", f"{nbytes + 1}-{nbytes}", "f", b"v" * nbytes)
     for entry_id in ("0-1", f"1-{HIGHEST}", "40000-3", f"{2**63}-0", f"{HIGHEST}-{HIGHEST}"):
         call("xadd", "stream/ids", entry_id, "f", "v")
+    for bits in range(64):      # Redis stores numbers in six widths
+        call("xadd", "stream/numbers", "*", bits % 3, -(2**bits), "greatest", 2**bits - 1)
 
 
 def group_times(call):
@@ -133,6 +135,9 @@ INCONSISTENT = {
     "descending IDs": stream((1, 0)),
     "an ID twice": stream((1, 1)),
     "the ID 0-0": stream((-5, 0)),
+    "more entries than cells": stream().replace(b"\x812\2\x810\2", b"\x813\2\x810\2", 1),
+    "more cells than entries": stream().replace(b"\x812\2\x810\2", b"\x811\2\x810\2", 1),
+    "an entry without fields": b"\x13\1" + string(bytes(16)) + listpack(1, 0, 0, 0, 2, 1, 0, 3) + stream()[-9:],
     "an entry after the last ID": stream(last=5),
     "more entries than were added": stream(added=1),
     "a group twice": stream(groups=[group(), group()]),
