@@ -1,7 +1,7 @@
 """Geospatial commands. An index is a sorted set whose scores are geohashes; `geohash.pxd` has the geometry."""
 
 cimport cython
-from libc.math cimport llrint
+from libc.math cimport INFINITY, llrint
 from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.codes cimport KeyType
@@ -277,27 +277,32 @@ cdef Rows best_rows(Search search, Rows rows):
     return rows.first(search.count) if 0 < search.count < rows.count else rows
 
 
+cdef inline double next_score(TreeCursor entries) except? -1:
+    return decode_score(entries.key().at) if entries.advance() else INFINITY
+
+
 cdef Rows find_rows(Context c, Search search):
     """Return the result as rows of a sort key and an entry, whose numbers are the distances in meters."""
     cdef Rows rows = new_rows(c.workspace)
     cdef uint8_t[SCORE_BYTES] sort_key
-    cdef TreeCursor entries
-    cdef double distance
+    cdef TreeCursor entries = None
+    cdef double distance, low, high, score = -INFINITY
     cdef Tree tree
-    cdef Key entry
     for low, high in () if search.index is None else score_ranges(&search.area):
-        tree = search.index.items
-        entries = visit_range(tree, tree.lower_bound(encode_score(low)), tree.lower_bound(encode_score(high)))
-        while entries.advance():
+        if score < low:         # most ranges of a small area are empty or adjacent, and need no search
+            tree = search.index.items
+            entries = visit_range(tree, tree.lower_bound(encode_score(low)), tree.count)
+            score = next_score(entries)
+        while score < high:
             c.workspace.spend(WORK_PER_POINT)
-            entry = entries.key()
-            distance = distance_within(&search.area, point_at(decode_score(entry.at)))
+            distance = distance_within(&search.area, point_at(score))
             if distance >= 0:
-                rows.add(store_score(sort_key, distance * <int>search.order), entry, distance)
+                rows.add(store_score(sort_key, distance * <int>search.order), entries.key(), distance)
             if search.takes_any and rows.count == search.count:
                 return best_rows(search, rows)
             if search.count and (rows.count - MIN_SURPLUS_ROWS) // 2 > search.count:
                 rows = best_rows(search, rows)
+            score = next_score(entries)
     return best_rows(search, rows)
 
 

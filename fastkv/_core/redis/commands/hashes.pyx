@@ -7,7 +7,7 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport (
-    Collection, HASH_BYTES, hashed, open_collection, open_or_create, read_hashed,
+    Collection, HASH_BYTES, hashed, open_collection, open_or_create, read_hashed, with_hash,
 )
 from fastkv._core.redis.collections.field_order cimport MAX_ORDERED_FIELDS, visit_items
 from fastkv._core.redis.collections.hash_fields cimport SCHEDULE, count_expired, is_expired, live_value, put_field
@@ -133,9 +133,14 @@ cdef int hget(Context c, Arguments arguments) except -1:
 cdef int hmget(Context c, Arguments arguments) except -1:
     cdef Collection fields = read_hash(c, arguments.at(1))
     cdef Py_ssize_t i
+    cdef Node path
     c.reply.array(arguments.count - 2)
     for i in range(2, arguments.count):
-        c.reply.bulk(value_of(fields, arguments[i]))
+        if fields is None or fields.meta_len:       # fields may have expired
+            c.reply.bulk(value_of(fields, arguments[i]))
+        else:
+            path = fields.items.seek(with_hash(c, arguments.at(i)))
+            c.reply.string(fields.items.value(path) if path.found else nothing())
     return 0
 
 

@@ -10,6 +10,7 @@ from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.collections.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
 from fastkv._core.redis.collections.member_index cimport has_index
 from fastkv._core.redis.collections.tree cimport Tree
+from fastkv._core.redis.collections.tree_node cimport Node
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, NEVER_TOUCHES
 from fastkv._core.redis.helpers.arguments cimport to_integer, wrong_arity
@@ -143,11 +144,12 @@ cdef int describe(Context c, Arguments arguments) except -1:
 
 cdef int64_t estimate_bytes(Tree items, int64_t samples) except -1:
     """Estimate the size of the items from evenly spaced samples, or from all if `samples` is 0."""
-    cdef int64_t i, position, nbytes = 0
+    cdef int64_t i, nbytes = 0
+    cdef Node path
     samples = min(samples or items.count, items.count)
     for i in range(samples):
-        position = i * items.count // samples
-        nbytes += len(items.key_at(position)) + len(items.value_at(position))
+        path = items.seek_at(i * items.count // samples)
+        nbytes += items.key(path).nbytes + items.value_length(path)
     return <int64_t>(<double>nbytes / samples * items.count) if samples else 0
 
 

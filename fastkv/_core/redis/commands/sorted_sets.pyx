@@ -211,25 +211,26 @@ cdef int zrem(Context c, Arguments arguments) except -1:
 
 # -- reading -----------------------------------------------------------------------------------------------------------
 
-cdef int write_score(Context c, Key key, Key member) except -1:
-    cdef double score = 0
-    return c.reply.number(score) if read_score(c, key, member, &score) else c.reply.null()
-
-
 cdef int zcard(Context c, Arguments arguments) except -1:
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     return c.reply.integer(0 if zset is None else zset.items.count)
 
 
 cdef int zscore(Context c, Arguments arguments) except -1:
-    return write_score(c, arguments.at(1), arguments.at(2))
+    cdef double score = 0
+    return c.reply.number(score) if read_score(c, arguments.at(1), arguments.at(2), &score) else c.reply.null()
 
 
 cdef int zmscore(Context c, Arguments arguments) except -1:
+    cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
+    cdef double score = 0
     cdef Py_ssize_t i
     c.reply.array(arguments.count - 2)
     for i in range(2, arguments.count):
-        write_score(c, arguments.at(1), arguments.at(i))
+        if zset is not None and seek_member(zset, arguments.at(i), &score).found:
+            c.reply.number(score)
+        else:
+            c.reply.null()
     return 0
 
 
