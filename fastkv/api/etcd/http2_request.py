@@ -63,10 +63,10 @@ class Http2Request:
         """Send a JSON response."""
         self.respond(status, json_body(value))
 
-    def start_stream(self, content_type: bytes) -> None:
+    def start_stream(self, content_type: bytes, headers: bytes) -> None:
         """Start a response of unknown length."""
         self.streaming = True
-        self._start(200, content_type, b"")
+        self._start(200, content_type, headers)
 
     def _start(self, status: int, content_type: bytes, lines: bytes) -> None:
         headers = [(name.lower(), value) for name, _, value in (line.partition(b": ") for line in lines.splitlines())]

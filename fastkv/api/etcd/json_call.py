@@ -15,7 +15,7 @@ from fastkv.api.etcd.http2_request import GatewayRequest
 from fastkv.api.etcd.json_codec import encode_message, read_messages
 from fastkv.api.etcd.schema import Method, deep_messages
 from fastkv.api.etcd.websocket import WebSocket
-from fastkv.api.http.responses import JSON, json_body
+from fastkv.api.http.responses import JSON, UNBUFFERED, json_body
 from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.service.requests.slices import is_over
 
@@ -240,7 +240,7 @@ class JsonCall(Call):
     def _send(self, data: bytes) -> None:
         """Send one chunk, and continue when the connection is ready for more."""
         if not self._request.streaming:
-            self._request.start_stream(JSON)
+            self._request.start_stream(JSON, UNBUFFERED if self._method.streams_responses else b"")
         self._is_scheduled = True
         self._request.send(data, self._run)
 

@@ -1,7 +1,8 @@
 """A call of the JSON gateway on a WebSocket (RFC 6455), which etcd accepts for every route.
 
-Each message from the client is like the body of a POST, and each response is one text message. The call starts with the
-first message, so it is authenticated then. The socket closes when the call ends.
+Each message from the client is like the body of a POST, except that a small request may continue in the next one. Each
+response is one text message. The call starts with the first request, so it is authenticated then. The socket closes
+when the call ends.
 
 To its connection, a WebSocket is a request whose response never ends. So it has the same backpressure, timeouts and
 accounting as a streamed response, and its messages use the budgets for bodies.
@@ -16,6 +17,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
+from fastkv._core.json_bounds import skip_space, value_end
 from fastkv.api.etcd.message_budget import MessageBudget
 from fastkv.api.etcd.schema import Method
 from fastkv.api.http.connection.protocol import HttpProtocol, State
@@ -35,6 +37,8 @@ _library_log.setLevel(logging.WARNING)      # otherwise it logs the contents of 
 
 STEP_BYTES = 2048
 """How much input is parsed in one step. It may hold hundreds of frames."""
+MAX_SPLIT_BYTES, MAX_SPLIT_MESSAGES = 256 << 10, 16
+"""The limits of a request in several messages, which is searched for its end after each."""
 SOCKET_BYTES = 4 * REQUEST_BYTES
 _ACCEPT_SUFFIX = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 _KEY = re.compile(rb"[A-Za-z0-9+/]{22}==")
@@ -79,6 +83,16 @@ def _token_of(headers: dict[bytes, bytes]) -> bytes:
     return found[1] if found else b""
 
 
+def _find_unfinished(text: bytes) -> int:
+    """Return where a JSON object begins that does not end within the text, or else the text's length."""
+    at = skip_space(text, 0)
+    while text.startswith(b"{", at):
+        if (end := value_end(text, at, len(text))) is None:
+            return at
+        at = skip_space(text, end)
+    return len(text)
+
+
 class WebSocket:
     """For the call that `start_call` begins, it has the interface that `api.http.request.Request` documents."""
 
@@ -106,6 +120,9 @@ class WebSocket:
         self._frame_bytes = 0
         """Those that it holds of an incomplete frame. Up to one step is not counted."""
         self._fragments = bytearray()
+        """The current message, after the start of a request that earlier ones have left unfinished."""
+        self._split_messages = 0
+        self._has_request = False
         self._messages: list[bytes] = []
         """The complete messages of the last step, until the call takes them."""
         self._body_bytes = 0
@@ -213,9 +230,19 @@ class WebSocket:
             return
         self._fragments += frame.data
         if frame.fin:
-            if self._fragments and not self._fragments.isspace():
-                self._messages.append(bytes(self._fragments))
-            self._fragments.clear()
+            self._end_message()
+
+    def _end_message(self) -> None:
+        text = bytes(self._fragments)
+        may_continue = len(text) <= MAX_SPLIT_BYTES and self._split_messages + 1 < MAX_SPLIT_MESSAGES
+        end = _find_unfinished(text) if may_continue else len(text)
+        del self._fragments[:end]
+        start = skip_space(text, 0)
+        self._split_messages = (self._split_messages + 1 if end == start else 1) if self._fragments else 0
+        is_heartbeat = self._has_request and not text.startswith(b"{", start)       # such as `ping`
+        if start < end and not is_heartbeat:
+            self._messages.append(text[:end])
+            self._has_request = True
 
     def _deliver(self) -> None:
         """Check and count what has arrived, and pass the complete messages to the call if it waits for one."""
@@ -268,8 +295,8 @@ class WebSocket:
         """Send the only response. There is no place for its status."""
         self.end_stream(body)
 
-    def start_stream(self, content_type: bytes) -> None:
-        """Start a response of unknown length."""
+    def start_stream(self, content_type: bytes, headers: bytes) -> None:
+        """Start a response of unknown length. There is no place for its headers."""
         self.streaming = True
 
     def send(self, data: bytes, then: Callable[[], None] | None = None) -> None:

@@ -24,6 +24,8 @@ RETRY_AFTER = b"Retry-After: 1\r\n"
 RECONNECT = b"retry: 1000\n"
 """Tells an `EventSource` how many milliseconds to wait before it reconnects."""
 NO_STORE = b"Cache-Control: no-store\r\n"
+UNBUFFERED: Final = b"X-Accel-Buffering: no\r\n"
+"""Disables response buffering in proxies such as nginx."""
 NEGOTIATED: Final = b"Vary: Accept\r\nCache-Control: no-cache\r\n"
 """Headers for key responses, whose type depends on `Accept`: a cache must keep the types apart and always revalidate.
 

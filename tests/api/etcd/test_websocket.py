@@ -5,7 +5,8 @@ import socket
 import ssl
 from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
 import pytest
@@ -13,6 +14,7 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
 from fastkv.api.etcd import auth, errors
+from fastkv.api.etcd.websocket import MAX_SPLIT_MESSAGES
 from fastkv.api.http.connection.protocol import State
 from fastkv.api.http.connection.server import TIME_LIMITS_S
 from tests.api.etcd.client import TIMEOUT_S
@@ -170,9 +172,42 @@ def test_a_close_or_an_invalid_frame_is_answered_with_a_close(url, data, code):
 def test_invalid_json_ends_the_call_with_its_error(url):
     with opened(url) as link:
         assert ask(link, **watch(b"k"))["result"]["created"]
-        link.send("x")
+        link.send('{"create_request": x}')
         assert "invalid JSON" in receive(link)["error"]["message"]
         assert close_code(link) == 1000
+
+
+def test_a_text_heartbeat_does_not_end_a_watch(url):
+    with opened(url) as link:
+        assert ask(link, **watch(b"beat"))["result"]["created"]
+        link.send("ping")
+        assert ask(link, **watch(b"other"))["result"]["created"]
+        post(url, "kv/put", key=b64(b"beat"))
+        assert receive(link)["result"]["events"]
+
+
+def test_a_request_may_be_split_anywhere(url):
+    text = json.dumps(watch(b"split"))
+    with opened(url) as link:
+        for at in range(1, len(text)):
+            link.send(text[:at])
+            link.send(text[at:] + text[:at])
+            assert receive(link)["result"]["created"]
+            link.send(text[at:])
+            assert receive(link)["result"]["created"]
+
+
+def test_a_request_that_never_ends_is_refused(url):
+    with opened(url) as link:
+        for _ in range(MAX_SPLIT_MESSAGES):
+            link.send('{"a":')
+        assert "invalid JSON" in receive(link)["error"]
+
+
+def test_a_proxy_is_asked_not_to_buffer_a_watch(url):
+    with closing(HTTPConnection(urlsplit(url).netloc, timeout=TIMEOUT_S)) as connection:
+        connection.request("POST", "/v3/watch", json.dumps(watch(b"k")))
+        assert connection.getresponse().headers["X-Accel-Buffering"] == "no"
 
 
 def test_large_messages_arrive_whole(url):

@@ -22,6 +22,7 @@ from fastkv.api.http.responses import (
     EVENTS,
     NDJSON,
     RECONNECT,
+    UNBUFFERED,
     HttpError,
     is_event_source,
     json_body,
@@ -42,8 +43,6 @@ from fastkv.wire.transaction_json import range_within
 log = logging.getLogger(__name__)
 
 WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "keys_only", "db")
-UNBUFFERED = b"X-Accel-Buffering: no\r\n"
-"""Disables response buffering in proxies such as nginx."""
 LARGE_EVENTS_BYTES = 384 << 10
 """More events than this, which only a large batch or revision has, are encoded over several event-loop iterations."""
 _KINDS = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"}
