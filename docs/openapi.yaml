@@ -819,6 +819,9 @@ paths:
                     read: {type: array, items: {$ref: "#/components/schemas/Grant"}}
                     write: {type: array, items: {$ref: "#/components/schemas/Grant"}}
                     rights: {type: array, items: {type: string, enum: [status, log, backup, members, users]}}
+                    commands:
+                      description: Rules for Redis commands, such as "+@all -@dangerous", or the list that GET returns.
+                      oneOf: [{type: string}, {type: array, items: {type: string}}]
                 - type: object
                   required: [set, name, user, sha256]
                   additionalProperties: false

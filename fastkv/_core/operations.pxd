@@ -66,12 +66,26 @@ cpdef enum KeyAccess:
     KEEPS_LEASE = 4                 # an expiring key keeps its lease or deadline
 
 
+# Flags for the Redis commands that a request of another API stands for.
+cpdef enum Equivalent:
+    AS_GET = 1
+    AS_SET = 2
+    AS_DEL = 4
+    AS_INCRBY = 8
+    AS_APPEND = 16
+    AS_SCAN = 32
+    AS_EXPIRE = 64
+    AS_FLUSHDB = 128
+    AS_SELECT = 256
+
+
 cdef struct Operation:
     const char* name
     uint8_t opcode                  # request opcode
     uint8_t kind                    # log entry kind
     uint8_t argument
     uint8_t access                  # KeyAccess flags
+    uint16_t equivalents            # `Equivalent` flags: the Redis commands that a user needs for it
     Decide decide                   # NULL unless it is a single-key operation; `apply` handles the others
 
 

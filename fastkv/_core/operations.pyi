@@ -11,6 +11,17 @@ class Argument(IntEnum):
     LEASE_REQUEST = 6
     REVISION = 7
 
+class Equivalent(IntEnum):
+    AS_GET = 1
+    AS_SET = 2
+    AS_DEL = 4
+    AS_INCRBY = 8
+    AS_APPEND = 16
+    AS_SCAN = 32
+    AS_EXPIRE = 64
+    AS_FLUSHDB = 128
+    AS_SELECT = 256
+
 class KeyAccess(IntEnum):
     READS = 1
     WRITES = 2

@@ -109,18 +109,23 @@ cdef enum:
     ROWS = 11
 
 cdef Operation[ROWS] TABLE
-TABLE[0] = Operation(b"put", Opcode.PUT, Kind.ENTRY_PUT, VALUE, WRITES, put)
-TABLE[1] = Operation(b"delete", Opcode.DELETE, Kind.ENTRY_DELETE, NOTHING, WRITES, delete)
-TABLE[2] = Operation(b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, incr)
-TABLE[3] = Operation(b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, SUFFIX, READS | WRITES | KEEPS_LEASE, append)
-TABLE[4] = Operation(b"get_and_set", Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, VALUE, READS | WRITES, get_and_set)
+TABLE[0] = Operation(b"put", Opcode.PUT, Kind.ENTRY_PUT, VALUE, WRITES, AS_SET, put)
+TABLE[1] = Operation(b"delete", Opcode.DELETE, Kind.ENTRY_DELETE, NOTHING, WRITES, AS_DEL, delete)
+TABLE[2] = Operation(b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, AS_INCRBY, incr)
+TABLE[3] = Operation(
+    b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, SUFFIX, READS | WRITES | KEEPS_LEASE, AS_APPEND, append)
+TABLE[4] = Operation(
+    b"get_and_set", Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, VALUE, READS | WRITES, AS_GET | AS_SET, get_and_set)
 TABLE[5] = Operation(
-    b"get_and_delete", Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, NOTHING, READS | WRITES, get_and_delete)
-TABLE[6] = Operation(b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, NULL)
-TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, NULL)
-TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, NULL)
-TABLE[9] = Operation(b"compact", Opcode.COMPACT, Kind.ENTRY_COMPACT, REVISION, WRITES, NULL)
-TABLE[10] = Operation(b"advance_revision", Opcode.ADVANCE_REVISION, Kind.ENTRY_ADVANCE_REVISION, REVISION, WRITES, NULL)
+    b"get_and_delete", Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, NOTHING, READS | WRITES, AS_GET | AS_DEL,
+    get_and_delete)
+# The equivalents of these two depend on the range, and on the steps.
+TABLE[6] = Operation(b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, 0, NULL)
+TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, 0, NULL)
+TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, AS_EXPIRE, NULL)
+TABLE[9] = Operation(b"compact", Opcode.COMPACT, Kind.ENTRY_COMPACT, REVISION, WRITES, AS_FLUSHDB, NULL)
+TABLE[10] = Operation(
+    b"advance_revision", Opcode.ADVANCE_REVISION, Kind.ENTRY_ADVANCE_REVISION, REVISION, WRITES, AS_FLUSHDB, NULL)
 
 # Rows indexed by opcode and by entry kind; NULL for unused numbers.
 cdef Operation* BY_OPCODE[256]

@@ -10,6 +10,7 @@ import click
 from click.core import ParameterSource
 
 from fastkv.cli.client_factory import connect
+from fastkv.cli.import_export.users_command import import_users
 from fastkv.cli.options import Duration, cluster_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
 from fastkv.cli.scope import Scope, shard_scope
@@ -129,6 +130,9 @@ def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
     _change_rules({"remove": "user", "name": name}, endpoints, timeout_s, as_json)
 
 
+user.add_command(import_users)
+
+
 @user.command(name="list")
 @cluster_options
 @shard_scope(Scope.ALL)
@@ -168,6 +172,11 @@ def role() -> None:
     help="Allow publishing and subscribing to a Redis channel or a prefix ('news/*'), in any database. Repeatable.",
 )  # fmt: skip
 @click.option(
+    "--commands", multiple=True, metavar="RULES",
+    help="Allow or deny Redis commands, with the rules of ACL SETUSER, such as '+@read' or '+@all -@dangerous'. They "
+    "also restrict the other APIs. Repeatable.",
+)  # fmt: skip
+@click.option(
     "--right", "rights", multiple=True, type=click.Choice(["status", "log", "backup", "members", "users"]),
     help="Grant a cluster permission: status (metrics and console), log, backup, members (also leadership "
     "transfer) or users. Repeatable.",
@@ -180,6 +189,7 @@ def set_role(
     write: tuple[str, ...],
     databases: tuple[int, ...],
     channels: tuple[str, ...],
+    commands: tuple[str, ...],
     rights: tuple[str, ...],
     endpoints: str,
     timeout_s: float,
@@ -195,6 +205,7 @@ def set_role(
       fastkv role set watcher --read '*' --right status
       fastkv role set cache --db 1 --read '*' --write '*'
       fastkv role set news --channel 'news/*'
+      fastkv role set worker --read '*' --write '*' --commands '+@all -@dangerous'
     """
     is_explicit = click.get_current_context().get_parameter_source("databases") is ParameterSource.COMMANDLINE
     if is_explicit and not (read or write):
@@ -205,7 +216,7 @@ def set_role(
         return [*keys, *({"channels": each} for each in channels)]
 
     request = {"set": "role", "name": name, "read": ranges(read), "write": ranges(write), "rights": list(rights)}
-    _change_rules(request, endpoints, timeout_s, as_json)
+    _change_rules(request | ({"commands": " ".join(commands)} if commands else {}), endpoints, timeout_s, as_json)
 
 
 @role.command(name="remove")
@@ -232,7 +243,7 @@ def list_roles(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv role list
     """
-    _list("roles", ("role", "read", "write", "rights"), endpoints, timeout_s, as_json)
+    _list("roles", ("role", "read", "write", "rights", "commands"), endpoints, timeout_s, as_json)
 
 
 @click.group()
@@ -347,7 +358,7 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
             value = [each if isinstance(each, str) else _format_keys(each) for each in value]
         return ", ".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
 
-    rows = [((name, *(cell(column, each[column]) for column in columns[1:])), None) for name, each in found.items()]
+    rows = [((name, *(cell(column, each.get(column)) for column in columns[1:])), None) for name, each in found.items()]
     print_table(["expires" if column == "ends_ms" else column for column in columns], rows)
 
 

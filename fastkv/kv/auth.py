@@ -5,7 +5,7 @@ hashes of passwords and tokens, never the secrets.
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby
 from typing import Any, cast
@@ -38,6 +38,13 @@ ALL_CHANNELS: Range = (b"", b"", CHANNELS)
 SECURED = "secured"
 EXPLICIT_CHANNELS = "explicit_channels"
 """Two fields of the encoded document, which a leader of release 0.6 would drop."""
+ALL_COMMANDS, NO_COMMANDS = "+@all", "-@all"
+COMMAND_RULE = re.compile(r"[+-]@?[a-z0-9._-]+(\|[a-z0-9._-]+)?")
+MAX_COMMAND_RULES = 500
+UserRules = tuple[tuple[str, ...], ...]
+"""`Role.commands` for each role of a user that has any. The user may run what one of these roles allows."""
+SHA256_PREFIX = "sha256:"
+"""Precedes the stored hash of a password that Redis knew only by its SHA-256 digest. It is the hash of that digest."""
 PASSWORD_NOT_FOUND = "password not found: the user does not have the password to be removed"
 
 
@@ -52,6 +59,10 @@ class Role:
     reads: tuple[Range, ...] = ()
     writes: tuple[Range, ...] = ()
     rights: frozenset[str] = frozenset()
+    commands: tuple[str, ...] = ()
+    """Its rules for Redis commands, such as `+@all -flushall`, if it has any. Shards that were changed apart may have
+    several texts, each of which must allow a command.
+    """
 
 
 ADMINISTRATOR = Role((ALL_KEYS, ALL_CHANNELS), (ALL_KEYS, ALL_CHANNELS), frozenset(RIGHTS))
@@ -96,7 +107,7 @@ class AuthDocument:
         if self.has_explicit_channels:
             return self
         roles = {
-            name: Role(_with_implied_channels(role.reads), _with_implied_channels(role.writes), role.rights)
+            name: replace(role, reads=_with_implied_channels(role.reads), writes=_with_implied_channels(role.writes))
             for name, role in self.roles.items()
         }
         return replace(self, roles=roles, has_explicit_channels=True)
@@ -106,13 +117,25 @@ class AuthDocument:
         return self.union_of(self.users.get(name, User()).roles)
 
     def union_of(self, names: Iterable[str]) -> Role:
-        """Return the union of some roles. One that does not exist grants nothing."""
+        """Return the union of some roles, without their command rules. One that does not exist grants nothing."""
         roles = [ADMINISTRATOR if name == ADMIN else self.roles.get(name, Role()) for name in names]
         return Role(
             tuple(each for role in roles for each in role.reads),
             tuple(each for role in roles for each in role.writes),
             frozenset().union(*(role.rights for role in roles)),
         )
+
+    def rules_of(self, names: Collection[str]) -> UserRules:
+        """Return the command rules of a user with these roles."""
+        found = (self.roles[name].commands for name in names if name in self.roles)
+        return () if ADMIN in names else tuple(filter(None, found))
+
+    @property
+    def needs_protocol_12(self) -> bool:
+        """Whether it has command rules or imported passwords, which a node of release 0.6 would ignore."""
+        passwords = (each for user in self.users.values() for each in user.passwords)
+        has_rules = any(role.commands for role in self.roles.values())
+        return has_rules or any(each.startswith(SHA256_PREFIX) for each in passwords)
 
     def without_passwords(self) -> AuthDocument:
         """Return the document with only what decides the permissions of an authenticated client."""
@@ -126,6 +149,7 @@ class AuthDocument:
                 "reads": _encode_ranges(role.reads),
                 "writes": _encode_ranges(role.writes),
                 "rights": sorted(role.rights),
+                **({"commands": role.commands} if role.commands else {}),
             }
             for name, role in self.roles.items()
         }
@@ -142,10 +166,7 @@ class AuthDocument:
         found = orjson.loads(document)
         return cls(
             {name: decode_user(user) for name, user in found["users"].items()},
-            {
-                name: Role(_decode_ranges(role["reads"]), _decode_ranges(role["writes"]), frozenset(role["rights"]))
-                for name, role in found["roles"].items()
-            },
+            {name: _decode_role(role) for name, role in found["roles"].items()},
             {name: Token(**token) for name, token in found["tokens"].items()},
             found.get("required", False),
             found.get(SECURED, False),
@@ -164,6 +185,7 @@ class AuthDocument:
                     "read": [_format_range(each) for each in role.reads],
                     "write": [_format_range(each) for each in role.writes],
                     "rights": sorted(role.rights),
+                    **({"commands": list(role.commands)} if role.commands else {}),
                 }
                 for name, role in {ADMIN: ADMINISTRATOR, **self.roles}.items()
             },
@@ -189,6 +211,11 @@ def decode_user(encoded: Mapping[str, Any]) -> User:
     """Undo `encode_user`."""
     passwords = (encoded["password"], *encoded.get("more_passwords", ()))
     return User(tuple(filter(None, passwords)), tuple(encoded["roles"]))
+
+
+def _decode_role(encoded: Mapping[str, Any]) -> Role:
+    reads, writes = _decode_ranges(encoded["reads"]), _decode_ranges(encoded["writes"])
+    return Role(reads, writes, frozenset(encoded["rights"]), tuple(encoded.get("commands", ())))
 
 
 def _encode_ranges(ranges: tuple[Range, ...]) -> list[list[Any]]:
@@ -243,6 +270,26 @@ def parse_key_range(text: str, db: int | None = None) -> Range:
     if db is None or (db == 0 and (start, end) != ALL_KEYS):    # this form needs no newer protocol version
         return start, end
     return start, end, db
+
+
+def add_command_rule(rules: Sequence[str], rule: str) -> list[str]:
+    """Return some rules with one more, and without those that it overrides by their name, as Redis lists them."""
+    if rule in (ALL_COMMANDS, NO_COMMANDS):
+        return [rule]
+    return [*(each for each in rules if rule[1:] not in (each[1:], each[1:].partition("|")[0])), rule]
+
+
+def parse_command_rules(text: str) -> list[str]:
+    """Parse rules such as `+@read -keys`. Those that begin with a denial start from all commands, others from none."""
+    words = text.lower().split()
+    rules = [ALL_COMMANDS if words and words[0].startswith("-") else NO_COMMANDS]
+    if not 0 < len(words) <= MAX_COMMAND_RULES:
+        raise ValueError(f'invalid command rules: expected 1 to {MAX_COMMAND_RULES}, as in "+@all -flushall"')
+    for word in words:
+        if not COMMAND_RULE.fullmatch(word):
+            raise ValueError(f"invalid command rule {word[:64]!r}: expected +NAME, -NAME, +@CATEGORY or -@CATEGORY")
+        rules = add_command_rule(rules, word)
+    return rules
 
 
 # -- changes -----------------------------------------------------------------------------------------------------------
@@ -359,7 +406,14 @@ def _build_role(document: AuthDocument, name: str, request: Mapping[str, Any]) -
     rights = frozenset(_list_field(request, "rights"))
     if not rights <= set(RIGHTS):
         raise ValueError(f'"rights" may only contain {", ".join(RIGHTS)}')
-    return Role(_ranges_field(request, "read"), _ranges_field(request, "write"), rights)
+    commands = dict.fromkeys(" ".join(parse_command_rules(text)) for text in command_texts(request))
+    return Role(_ranges_field(request, "read"), _ranges_field(request, "write"), rights, tuple(commands))
+
+
+def command_texts(change: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the field `commands` of a role's change. It is one text of rules, or the list that `describe` returns."""
+    commands = change.get("commands")
+    return (commands,) if isinstance(commands, str) else _list_field(change, "commands")
 
 
 def _build_token(document: AuthDocument, name: str, request: Mapping[str, Any]) -> Token:

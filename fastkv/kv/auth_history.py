@@ -10,7 +10,8 @@ It is the field `history` of the encoded `AuthDocument`:
 
 A change is stamped `[time, writer]`. An entry that one document lacks was removed there if that document has seen its
 creation, and is new otherwise. So a removal wins, even over a concurrent update, and leaves no tombstone. The
-same holds for the items of an entry: passwords, a user's roles, and a role's ranges and rights.
+same holds for the items of an entry: passwords, a user's roles, and a role's ranges and rights. A role's command
+rules restrict it, so it keeps those that either side has added.
 
 A user's passwords are an entry of their own, so that changing them does not compete with a change of its roles.
 
@@ -33,6 +34,8 @@ SITES = "sites"
 _SECTIONS = ("users", "roles", "tokens")
 _REQUIRED = "required"
 _PASSWORDS = "passwords"
+_COMMANDS = "commands"
+"""A list that a role omits if it is empty."""
 _PERMANENT_FLAGS = (SECURED, EXPLICIT_CHANNELS)
 """Fields that no change resets, so they need no stamps."""
 
@@ -62,7 +65,7 @@ class _Entry(NamedTuple):
 
     def items_of(self, name: str) -> dict[Hashable, Stamp]:
         """Return the items of a list, each with the change that added it."""
-        items = [tuple(item) if isinstance(item, list) else item for item in self.value[name]]
+        items = [tuple(item) if isinstance(item, list) else item for item in self.value.get(name, ())]
         runs = self.added.get(name, [[*self.updated, len(items)]])
         stamps = (Stamp(time_ms, writer) for time_ms, writer, count in runs for _ in range(count))
         return dict(zip(items, stamps, strict=True))
@@ -75,6 +78,8 @@ class _Entry(NamedTuple):
             value[name] = [list(item) if isinstance(item, tuple) else item for item in items]
             if set(items.values()) - {self.updated}:
                 added[name] = [[*stamp, len(list(run))] for stamp, run in groupby(items.values())]
+        if value.get(_COMMANDS) == []:
+            del value[_COMMANDS]
         return _Entry(value, self.created, self.updated, added)
 
 
@@ -205,7 +210,10 @@ def _merge_entry(path: str, one: _Document, other: _Document) -> _Entry | None:
         return entry
     if path.startswith(_PASSWORDS) and len(holders) == 2:
         return entry.with_items({_PASSWORDS: _merge_passwords(path, later, earlier)})
-    return entry.with_items({name: _surviving_items(path, name, later, earlier) for name in entry.lists})
+    lists = {name: _surviving_items(path, name, later, earlier) for name in entry.lists}
+    if len(holders) == 2 and (rules := _surviving_items(path, _COMMANDS, earlier, later)):
+        lists[_COMMANDS] = dict(sorted((rules | lists.get(_COMMANDS, {})).items(), key=lambda each: each[1]))
+    return entry.with_items(lists)
 
 
 def _survives(path: str, holder: _Document, other: _Document) -> bool:

@@ -26,6 +26,7 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.connection_limit import Abortable
 from fastkv.api.http import HttpServer
+from fastkv.api.redis.dispatch import CATALOG
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.server import RedisServer
 from fastkv.api.redis.topology.shard import list_endpoints
@@ -291,6 +292,7 @@ class Runtime:
             list_nodes=lambda: list_endpoints(self.redis.clients),
             list_clients=lambda: self._clients.describe_all(),
             client_problems=lambda: [limit.problem for limit in self._clients.limits.values()],
+            catalog=CATALOG,
         )
         self.service = NodeService(
             config, self.node, sources, self.links, listeners, encryption, self._reclaimer.defragment,

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from fastkv.model.shard_map import Endpoints
+from fastkv.service.access.command_catalog import CommandCatalog
 from fastkv.service.diagnostics.fields import Json
 
 
@@ -27,3 +28,5 @@ class ServiceListeners:
     """Returns the members, the Redis primary first, and whether each is online."""
     list_clients: Callable[[], Iterable[Json]]
     client_problems: Callable[[], Iterable[str]]
+    catalog: CommandCatalog
+    """The Redis commands, for the rules of roles."""

@@ -156,8 +156,9 @@ class NodeService:
         self.authenticator = Authenticator(
             node, self.users, logins, config.auth,
             guard=node.guard, time=node.time, watches=node.watches, submit=node.admin, wake=self._wake,
-            on_switched=listeners.on_auth_switched,
+            on_switched=listeners.on_auth_switched, catalog=listeners.catalog,
         )  # fmt: skip
+        node.commands.engine.set_rule_resolver(listeners.catalog.resolve)
 
     def _create_shards(
         self, config: NodeConfig, node: Node, listeners: ServiceListeners, connect: Connect, forwarder: Forwarder | None

@@ -215,7 +215,7 @@ def test_a_role_grants_channels_without_keys(cluster: Cluster, node: Node) -> No
                 client.execute_command(*denied)
     assert "news/* (channels), alerts (channels)" in fastkv_command(node, "role", "list")
     with redis_client(node) as root:
-        assert any(line.startswith("user news on &news/* &alerts alldbs ") for line in root.acl_list())
+        assert any(line.startswith("user news on sanitize-payload &news/* &alerts ") for line in root.acl_list())
         assert root.acl_dryrun("news", "PUBLISH", "alerts", "m") == b"OK"
 
 

@@ -137,7 +137,7 @@ def test_the_state_machine_finds_the_keys_of_a_user_in_the_document() -> None:
         machine.apply(rules(version, document.encode()))
         for name in "root", "bob", "stranger":
             role = document.with_explicit_channels().effective_role(name)
-            found = machine.machine.table.auth.keys_of(user_id_of(name))
+            *found, _ = machine.machine.table.auth.permissions_of(user_id_of(name))
             assert [each.internal_ranges for each in found] == [
                 KeySet(ranges).internal_ranges for ranges in (role.reads, role.writes)
             ]

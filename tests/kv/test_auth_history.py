@@ -221,3 +221,22 @@ def test_the_history_does_not_change_what_a_change_may_do(base):
     with pytest.raises(AuthChangeRefusedError, match="not found"):
         changed(base, "a", remove="user", name="history")
     assert "a/b" in users(merged(base, changed(base, "a", set="user", name="a/b")))
+
+
+@pytest.mark.parametrize(
+    ("before", "first", "later", "expected"),
+    [
+        ([], ["-get"], [], ["+@all -get"]),
+        (["-get"], ["-set"], ["-get"], ["+@all -set"]),
+        (["-get"], ["-set"], ["-del"], ["+@all -set", "+@all -del"]),
+        (["-get"], [], ["-get"], []),
+    ],
+)
+def test_a_later_change_of_a_role_does_not_undo_its_command_rules(base, before, first, later, expected):
+    base = changed(base, "a", set="role", name="r", commands=before)
+    one = changed(base, "a", set="role", name="r", commands=first)
+    other = changed(base, "b", set="role", name="r", commands=later, read=["k"])
+    result = merged(one, other)
+    role = AuthDocument.decode(result).roles["r"]
+    assert (list(role.commands), len(role.reads)) == (expected, 1)
+    assert merged(result, one) == merged(result, other) == result

@@ -4,10 +4,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from fastkv._core.frontend.request_metrics import RequestStats
+from fastkv.api.redis.dispatch import CATALOG
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import AuthDocument, apply_change
-from fastkv.service.access.authentication import Authenticator, hash_password
+from fastkv.service.access.authentication import Authenticator
 from fastkv.service.access.logins import Logins
+from fastkv.service.access.passwords import hash_password
 from fastkv.service.access.rate_limits import RateLimiterRegistry
 
 PASSWORD = "geheim: ü"
@@ -37,4 +39,5 @@ def made(access: AuthDocument, now_ms: int = 0, *, watches=None, wake=None) -> A
     return Authenticator(
         node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True),
         guard=Guard(access), time=time, watches=watches, submit=None, wake=wake, on_switched=lambda: None,
+        catalog=CATALOG,
     )  # fmt: skip

@@ -153,3 +153,19 @@ def test_a_rotation_reaches_all_shards_and_their_backups(deployment):
     assert (can_log_in(a2, "web", "old"), can_log_in(a2, "web")) == (True, True)
     deployment.run("shard", "init", a2.endpoints, b.endpoints)
     assert [can_log_in(a2, "web", password) for password in ("old", PASSWORD, "third")] == [False, True, True]
+
+
+def test_command_rules_hold_on_every_shard(deployment):
+    a, b = deployment.start(a=1, b=1)
+    add_user(a, "app", password=PASSWORD, read=["*"], write=["*"], commands="-@dangerous -incr")
+    keys = ["a", "b", "c", "d"]     # both shards have some
+    with redis_client(b.leader(), Login("app", PASSWORD)) as client:
+        for key in keys:
+            client.set(key, 1)
+            with pytest.raises(redis.exceptions.NoPermissionError, match="'incr' command"):
+                client.eval("return redis.call('incr', KEYS[1])", 1, key)
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            client.flushall()
+        with binary_client(b.leader(), "app") as kv, pytest.raises(fastkv.PermissionDenied, match="FLUSHDB"):
+            kv.delete_all()
+        assert client.mget(keys) == [b"1"] * len(keys)

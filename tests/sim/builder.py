@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from fastkv.api.redis.dispatch import CATALOG
 from fastkv.api.redis.server import RedisServer
 from fastkv.api.redis.topology.shard import list_endpoints
 from fastkv.config import HostPort, NodeAddress, NodeConfig
@@ -198,6 +199,7 @@ def build_redis_server(process: Process) -> tuple[NodeService, RedisServer]:
         on_tracked_forwarded=lambda requests: process.redis.track_forwarded(requests),
         on_rejoin=_cannot_rejoin, admit_reply=lambda nbytes: True,
         list_nodes=lambda: list_endpoints(process.redis.clients), list_clients=tuple, client_problems=tuple,
+        catalog=CATALOG,
     )  # fmt: skip
     service = NodeService(
         config, node, StatusSources(), process.links, listeners, connect=partial(ShardLink, process),

@@ -76,6 +76,21 @@ def range_denied(caller, int access, bytes start not None, bytes end not None, s
     return access_denied(caller, access, target, db)
 
 
+def read_denied(caller, bytes start not None, bytes end not None, int db):
+    """Return the message for a read of [start, end) by another API than Redis'."""
+    name = None if caller.grants is None else caller.grants.find_denied_read(start, end, db)
+    return range_denied(caller, KeyAccess.READS, start, end, db=db) if name is None else equivalent_denied(caller, name)
+
+
+cdef bytes equivalent_denied(caller, bytes name):
+    return message(caller, f"may not run the command {name.decode().upper()}, for which this request stands")
+
+
+def redis_command_denied(str user not None, bytes name not None):
+    """Return the message for a Redis command. It is Redis' own, because clients match on it."""
+    return b"User %b has no permissions to run the '%b' command" % (user.encode(), name)
+
+
 def admin_denied(caller, str permission not None):
     """Return the message for a missing administrative permission."""
     return message(caller, f"lacks the {permission!r} permission")
@@ -88,6 +103,8 @@ def action_denied(caller, str action not None, str requirement not None):
 
 cdef bytes command_denied(caller, const Operation* operation, const Command* command, const Denial* denial):
     cdef bytes start
+    if denial.equivalents:
+        return equivalent_denied(caller, caller.grants.commands.find_denied_equivalent(denial.equivalents))
     if operation.argument == Argument.LEASE_REQUEST:
         return action_denied(caller, describe_lease_request(command), "write permission on at least one key")
     start = (<const char*>denial.keys.start)[:denial.keys.start_len]

@@ -35,12 +35,12 @@ from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport (
     Requirements, check_request, complete_command, is_keep_alive, longest_value, step_limit,
 )
-from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, max_argument_bytes, operation_by_opcode
+from fastkv._core.operations cimport Argument, Command, Operation, max_argument_bytes, operation_by_opcode
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.apply cimport Table
 from fastkv._core.unix_time cimport copy_shifted, needs_shift
 
-from fastkv._core.frontend.denials import key_denied
+from fastkv._core.frontend.denials import read_denied
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.state.store.store_lookup import WouldBlock
 
@@ -125,7 +125,8 @@ cdef class Ingress:
     cdef int deny_read(
         self, Sink sink, uint64_t request_id, uint8_t db, const uint8_t* key, Py_ssize_t key_bytes,
     ) except -1:
-        text = key_denied(sink.caller, <int>KeyAccess.READS, (<const char*>key)[:key_bytes], db=db)
+        cdef bytes name = (<const char*>key)[:key_bytes]
+        text = read_denied(sink.caller, name, name + b"\0", db)
         return self.reject_with(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED, text)
 
     cdef int write(

@@ -74,6 +74,7 @@ cdef class Shared:
     cdef object cursors             # the `ScanCursors`
     cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
     cdef object seconds_since       # returns the age of a revision, for OBJECT IDLETIME; or None
+    cdef object resolve_rules       # `CommandCatalog.resolve`
     cdef object redirect            # returns the error for a slot that this shard does not serve
 
 
@@ -152,3 +153,7 @@ cdef class Context:
     cdef bint run(self, Command command, Arguments arguments) except -1
     # The same within a transaction or script.
     cdef bint run_nested(self, Command command, Arguments arguments) except -1
+
+
+# Raise Abort if the rules of the user deny a command, or the selected database. `name` is in lower case.
+cdef int require_command(Context c, bytes name, bytes subcommand=*) except -1

@@ -6,9 +6,10 @@ from libc.stdint cimport int64_t, uint64_t, uint8_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
+from fastkv._core.frontend.command_rules cimport CommandRules
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit
-from fastkv._core.operations cimport KeyAccess
+from fastkv._core.operations cimport Equivalent, KeyAccess
 from fastkv._core.record cimport is_collection
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.staging.changes cimport Change, PARTIAL
@@ -31,7 +32,8 @@ cdef enum:
 
 DENIAL = struct.Struct("<BB?H")
 """The start of an encoded denial: missing access, database, whether it is a range, key length. The key and the range's
-end follow. The client's node turns it into a message, because only that node knows the user.
+end follow. Without a missing access, the key is the name of a denied command. The client's node turns a denial into a
+message, because only that node knows the user.
 """
 
 
@@ -88,6 +90,23 @@ cdef object denied(const Denial* denial, bytes start, bytes end):
     start = start[:MAX_KEY_BYTES]
     return Abort(
         DENIAL.pack(denial.missing, denial.db, denial.is_range, len(start)) + start + end, Status.PERMISSION_DENIED)
+
+
+cdef int require_command(Context c, bytes name, bytes subcommand=b"") except -1:
+    cdef CommandRules rules = None if c.grants is None else c.grants.commands
+    if rules is not None:
+        name = rules.find_denied(name, subcommand) or rules.find_denied_equivalent(Equivalent.AS_SELECT if c.db else 0)
+        if name is not None:
+            raise Abort(DENIAL.pack(0, 0, False, len(name)) + name, Status.PERMISSION_DENIED)
+    return 0
+
+
+cdef inline int check_rules(Context c, CommandRules rules, Command command, Arguments arguments) except -1:
+    if not rules.is_checked[command.metric] and not (c.db and rules.denied_equivalents & Equivalent.AS_SELECT):
+        return 0
+    if command.traits & LOCAL and not c.in_script:      # the connection checks these, and sends placeholders itself
+        return 0
+    return require_command(c, command.name, arguments[1] if arguments.count > 1 else b"")
 
 
 cdef object invalid_key(Py_ssize_t nbytes):
@@ -283,6 +302,8 @@ cdef class Context:
         if self.popped is not None and not may_be_kept(self, command.traits):
             self.popped = None
         self.workspace.spend(4 + arguments.count)
+        if self.grants is not None and self.grants.commands is not None:
+            check_rules(self, self.grants.commands, command, arguments)
         if self.workspace.table.slots is not None and command.keys is not ONE_KEY and not command.traits & LOCAL:
             check_declared_slots(self, command, arguments)
         try:

@@ -40,6 +40,7 @@ cdef class Engine:
     cdef Py_ssize_t client_limit_bytes
     cdef dict known_grants
     cdef bytes last_grants
+    cdef bytes last_users           # the document of users and roles when `last_grants` was decoded
 
     # Execute the request at `position`, append its reply to `reply`, and advance. Return False instead if the command
     # has blocked. Raises WouldBlock, TooLong, KeyExpired or NeedsDrain after rolling the request back.

@@ -149,6 +149,10 @@ cdef class Engine:
         """Set the function that returns the error for a hash slot that this shard does not serve."""
         self.context.shared.redirect = redirect
 
+    def set_rule_resolver(self, resolve_rules):
+        """Set the function that compiles the command rules of a user: `CommandCatalog.resolve`."""
+        self.context.shared.resolve_rules = resolve_rules
+
     def report_footprints(self, on_footprint):
         """Set the function that receives the revision and the footprint of each tracked request that is not logged."""
         self.context.shared.on_footprint = on_footprint
@@ -228,12 +232,11 @@ cdef class Engine:
         c.spans_shards = client.flags & SPANS_SHARDS
         if not grants.nbytes:
             c.grants = None
-        elif (named := look_up_grants(grants.at, grants.nbytes, self.workspace.table.auth)) is not None:
-            c.grants = named
-            self.last_grants = b""
-        elif c.grants is None or not are_equal(grants, borrow(self.last_grants)):
-            self.last_grants = key_bytes(grants)
-            c.grants = self.known_grants.get(self.last_grants)
+        elif (c.grants is None or self.last_users is not self.workspace.table.auth.document
+              or not are_equal(grants, borrow(self.last_grants))):
+            c.grants, self.last_grants, self.last_users = None, key_bytes(grants), self.workspace.table.auth.document
+            c.grants = look_up_grants(grants.at, grants.nbytes, self.workspace.table.auth, c.shared.resolve_rules)
+            c.grants = c.grants or self.known_grants.get(self.last_grants)
             if c.grants is None:
                 if len(self.known_grants) >= MAX_KNOWN_GRANTS:
                     self.known_grants.clear()

@@ -55,21 +55,22 @@ cdef class AuthState:
             PyBytes_GET_SIZE(record))
         return 0
 
-    cpdef tuple keys_of(self, uint64_t user_id):
-        """Return what a user may read, and may write. Both are empty for an unknown user."""
+    cpdef tuple permissions_of(self, uint64_t user_id):
+        """Return what a user may read and write, and its `kv.auth.UserRules`. All are empty for an unknown user."""
         if self.roles is None:
             fields = json.loads(self.document or b'{"users": {}, "roles": {}}')
             self.role_names = {user_id_of(name): tuple(user["roles"]) for name, user in fields["users"].items()}
-            self.keys_by_role_names = {}
+            self.permissions_by_roles = {}
             if not fields.get("explicit_channels"):
                 for role in fields["roles"].values():
                     add_implied_channels(role)
             self.roles = fields["roles"] | BUILT_IN_ROLES
         names = self.role_names.get(user_id, ())
-        if names not in self.keys_by_role_names:
+        if names not in self.permissions_by_roles:
             roles = [self.roles[name] for name in names if name in self.roles]
-            self.keys_by_role_names[names] = (union_of(roles, "reads"), union_of(roles, "writes"))
-        return self.keys_by_role_names[names]
+            rules = [] if "admin" in names else [tuple(role["commands"]) for role in roles if role.get("commands")]
+            self.permissions_by_roles[names] = (union_of(roles, "reads"), union_of(roles, "writes"), tuple(rules))
+        return self.permissions_by_roles[names]
 
     def records(self):
         """Return a list with the (key, record) pair, or an empty list if there is no document."""

@@ -213,7 +213,8 @@ def _with_permission(name: str, role: Role, keys: tuple[bytes, bytes], *, reads:
         return [describe_range(each) for each in others] + [describe_range((*keys, 0))] * is_granted
 
     read, write = ranges(role.reads, reads), ranges(role.writes, writes)
-    return {"set": "role", "name": name, "read": read, "write": write, "rights": sorted(role.rights)}
+    kept = {"rights": sorted(role.rights), "commands": list(role.commands)}
+    return {"set": "role", "name": name, "read": read, "write": write, **kept}
 
 
 def _grant_permission(document: AuthDocument, message: Any) -> Change:

@@ -113,6 +113,7 @@ class Command(NamedTuple):
             if not (self.name == "sync" and session.info.sync_options.get(LOST_KEYS_OPTION)):
                 await session.confirm_permissions()
             session.require_permission(self.permission)
+        session.require_command(self.name.encode())     # it may have been queued or held under other rules
         return await self.on_session(session, self.after_name(arguments))
 
     def accepts_count(self, count: int) -> bool:

@@ -16,6 +16,7 @@ from fastkv._core.redis.connection.activity import (
 )
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.encoding.argument_list import Arguments
+from fastkv.api.redis.acl.catalog import build_catalog
 from fastkv.api.redis.all_shards import table as all_shards
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find, help_command, subcommands_of
 from fastkv.api.redis.commands import (
@@ -72,6 +73,7 @@ COMMANDS |= {
     for name, each in COMMANDS.items()
     if each.group and name + b"|help" not in COMMANDS
 }
+CATALOG = build_catalog(COMMANDS)
 
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"select", b"reset", b"quit"})
@@ -142,6 +144,7 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if session.caller is ANONYMOUS and command.requires_auth:
             await connection_commands.authenticate_by_certificate(session)
         _check_allowed(session, command)
+        session.require_command(command.name.encode(), arguments[1] if command.engine and arguments[1:] else b"")
         if session.info.proxy_stage:
             proxied.check(session, command, arguments)
         if session.clients.pause.mode and (executed := await hold(session, command, arguments)):

@@ -65,7 +65,8 @@ def _access(document: bytes) -> dict[str, object]:
     access = AuthDocument.decode(document).with_explicit_channels()
     parts: dict[str, object] = {"the requirement to authenticate": access.is_required}
     parts |= {f"user {name!r}": user for name, user in access.users.items()}
-    parts |= {f"role {name!r}": (role.reads, role.writes, sorted(role.rights)) for name, role in access.roles.items()}
+    for name, role in access.roles.items():
+        parts[f"role {name!r}"] = (role.reads, role.writes, sorted(role.rights), *role.commands)
     return parts | {f"token {name!r}": token for name, token in access.tokens.items()}
 
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, NamedTuple, cast
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.denials import admin_denied
+from fastkv._core.frontend.denials import admin_denied, redis_command_denied
 from fastkv._core.redis.connection.client_state import FastPath, MessageRoute
 from fastkv._core.redis.connection.redis_connection import RedisConnection
 from fastkv._core.redis.encoding.requests import ClientFlag
@@ -310,10 +310,16 @@ class Session:
         if self.caller.grants is not None and not self.command.in_exec:     # EXEC confirms once for all its commands
             async with self.timeout(Status.TIMEOUT):
                 await call_service(self.service.kv.confirm_permissions)
+            self.require_command(self.state.last_command)
+
+    def require_command(self, name: bytes, subcommand: bytes = b"") -> None:
+        """Raise CommandError if the caller's rules deny a command."""
+        if (denied := self.caller.find_denied(name, subcommand)) is not None:
+            raise error_for_status(Status.PERMISSION_DENIED, redis_command_denied(self.caller.name, denied))
 
     def require_permission(self, permission: str) -> None:
         """Raise CommandError if the caller lacks an administrative permission."""
-        if not self.caller.has_permission(permission):
+        if not self.caller.has_redis_permission(permission):
             raise error_for_status(Status.PERMISSION_DENIED, admin_denied(self.caller, permission))
 
     @asynccontextmanager

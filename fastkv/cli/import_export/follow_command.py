@@ -9,6 +9,7 @@ import click
 from fastkv.cli.import_export.connections import resp_client
 from fastkv.cli.import_export.follow_progress import PrintedProgress
 from fastkv.cli.import_export.source_database import choose_for_url
+from fastkv.cli.import_export.users_command import describe_users_left
 from fastkv.cli.output import print_json
 from fastkv.import_export.database_choice import DatabaseChoice
 from fastkv.import_export.follow import cutover as ending
@@ -50,6 +51,8 @@ def follow_redis(
         with resp_client(endpoints, timeout_s) as client:
             if client.shards:
                 raise FollowError("--follow needs an unsharded cluster: run `fastkv shard init` after the cutover")
+            if not (cutover or detach) and (warning := describe_users_left(source)):
+                progress.warn(warning)
             target = Target(client, choice, "ending" if cutover or detach else "following", progress.warn)
             target.may_replace = replace
             with closing(Importer(primary, target, choice, progress)) as importer:

@@ -25,6 +25,7 @@ from fastkv.cli.import_export.follow_command import follow_redis
 from fastkv.cli.import_export.libraries import load_libraries
 from fastkv.cli.import_export.shard_sources import each_shard
 from fastkv.cli.import_export.source_database import choose_for_url
+from fastkv.cli.import_export.users_command import describe_users_left
 from fastkv.cli.node_identity import require_related
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, exit_on_error, print_json, progress_bar
@@ -382,6 +383,7 @@ def _read_server(redis: RedisSource, choice: DatabaseChoice, notes: list[str], *
                 "keys with --source-db"
             )
         notes.append("function libraries are not imported, and Redis does not let this user check for any")
+    notes.extend(filter(None, [describe_users_left(redis)]))
     return _from_redis(redis.count(databases), redis.entries(databases), choice, libraries or [])
 
 

@@ -24,6 +24,7 @@ from fastkv.import_export.records import (
     refused_key,
 )
 from fastkv.import_export.redis.redis_url import RedisUrl, parse_url
+from fastkv.import_export.redis.users import RedisUser, parse_users
 from fastkv.rdb import documents
 from fastkv.wire.resp import Argument, Command, ReplyError, encode_command
 
@@ -134,6 +135,16 @@ class RedisSource:
             except ResponseError as error:
                 return [] if re.search("unknown (sub)?command", str(error)) else None
         return sorted(sources_by_name(libraries).values())
+
+    def users(self) -> list[RedisUser] | None:
+        """Return the users, or None if Redis does not let this user list them."""
+        from redis import ResponseError
+
+        with _redis_errors(self._url), self._open(protocol=2) as redis:
+            try:
+                return parse_users(redis.execute_command("ACL", "LIST"), self.name)
+            except ResponseError as error:
+                return [] if re.search("unknown (sub)?command", str(error)) else None
 
     def _info(self) -> dict[str, Any]:
         from redis import ResponseError

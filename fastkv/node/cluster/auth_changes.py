@@ -18,6 +18,10 @@ from fastkv.wire.client import CONCURRENT_CHANGE
 Deliver = Callable[[int, dict[str, Any]], None]
 MAX_TIME_MS = 1 << 53
 NOT_FIRST_SHARD = "this cluster cannot change the users and roles of all shards: use shard {!r}; nothing was done"
+NOT_UPGRADED = (
+    "command rules and hashed passwords need protocol version 12: finish the upgrade of all nodes and shards; nothing "
+    "was done"
+)
 DOCUMENT_SHARE = 32
 """The encoded users, roles and tokens may take this fraction of a request's memory. Decoded, they take far more."""
 
@@ -81,6 +85,9 @@ class AuthChanges:
             return
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
+            return
+        if changed.needs_protocol_12 and not changed.has_explicit_channels:     # see `_upgraded`
+            deliver(Status.UNSUPPORTED, {"error": NOT_UPGRADED})
             return
         limit_bytes = self._machine.limits.memory_bytes // DOCUMENT_SHARE
         if len(document) > limit_bytes and len(document) > len(before.encode()):

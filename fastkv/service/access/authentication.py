@@ -13,24 +13,28 @@ import math
 import os
 import time
 from base64 import b64decode
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import filterfalse
 from typing import Any, NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
+from fastkv._core.frontend.command_rules import CommandRules
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.key_set import KeySet
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.settings import AuthSettings
-from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User, changes_of
+from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User, changes_of, command_texts, parse_command_rules
 from fastkv.node import NodeState
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.cluster.admin import SubmitAdmin
 from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.node.requests.watches import WatchRegistry
+from fastkv.service.access.command_catalog import CommandCatalog
 from fastkv.service.access.logins import LoginId, Logins, is_login, login_id, user_of
+from fastkv.service.access.passwords import find_hash, hash_request, login_in
 from fastkv.service.access.principal import UNRESTRICTED, Caller
 from fastkv.service.access.rate_limits import RateLimiterRegistry
 from fastkv.wire.credentials import SEPARATORS
@@ -90,6 +94,8 @@ class _Permissions(NamedTuple):
     role: Role
     reads: KeySet
     writes: KeySet
+    commands: CommandRules | None
+    complete_rights: frozenset[str]
 
 
 class Authenticator:
@@ -98,9 +104,9 @@ class Authenticator:
     def __init__(
         self, node: NodeState, rate_limiters: RateLimiterRegistry, logins: Logins, settings: AuthSettings,
         *, guard: AuthGuard, time: ClusterTime, watches: WatchRegistry, submit: SubmitAdmin, wake: Callable[[], object],
-        on_switched: Callable[[], object],
+        on_switched: Callable[[], object], catalog: CommandCatalog,
     ) -> None:  # fmt: skip
-        self.logins = logins
+        self.logins, self.catalog = logins, catalog
         self._settings = settings
         self.enabled = bool(settings.enabled)
         """Whether clients must authenticate."""
@@ -214,10 +220,13 @@ class Authenticator:
             reads, writes = KeySet(role.reads), KeySet(role.writes)
             if not self.access.has_explicit_channels:
                 reads, writes = reads.with_implied_channels(), writes.with_implied_channels()
-            self._permissions[roles] = _Permissions(role, reads, writes)
+            rules = self.access.rules_of(roles)
+            rights = self.catalog.complete_rights(role.rights, rules)
+            self._permissions[roles] = _Permissions(role, reads, writes, self.catalog.resolve(rules), rights)
         permissions = self._permissions[roles]
-        caller.grants.replace(permissions.reads, permissions.writes)
-        caller.rights = permissions.role.rights
+        caller.grants.replace(permissions.reads, permissions.writes, permissions.commands)
+        caller.rights = permissions.complete_rights
+        caller.partial_rights = permissions.role.rights - permissions.complete_rights
         caller.read_ranges = permissions.role.reads
 
     def _passwords_of(self, name: str) -> tuple[str, ...]:
@@ -438,7 +447,8 @@ class Authenticator:
             deliver(Status.CHANGE_REFUSED, {"error": "the cluster already has users; only an admin can add more"})
             return
         try:
-            names = {name for name, _ in filter(None, map(_login_in, changes_of(request)))}
+            names = {login.name for login in filter(None, map(login_in, changes_of(request)))}
+            self._check_rules(request)
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
             return
@@ -462,6 +472,12 @@ class Authenticator:
                 self._submit({"if_version": self.version, **done.result()}, deliver)
 
         self._on_thread(partial(hash_request, request, hashes)).add_done_callback(hashed)
+
+    def _check_rules(self, request: Mapping[str, Any]) -> None:
+        """Raise ValueError if a change has an invalid command rule. A misspelt denial would otherwise deny nothing."""
+        for text in (text for change in changes_of(request) for text in command_texts(change)):
+            for rule in filterfalse(self.catalog.is_known, parse_command_rules(text)):
+                raise ValueError(f"invalid command rule {rule!r}: no such command or category; see ACL CAT")
 
     def bootstrap_admin(self, path: str) -> None:
         """On the leader of a cluster without users, create the administrator from the file at `path`.
@@ -532,37 +548,8 @@ def _copy_permissions(caller: Caller, source: Caller) -> None:
     assert source.grants is not None, "every user has key permissions"
     caller.grants.copy_from(source.grants)
     caller.rights = source.rights
+    caller.partial_rights = source.partial_rights
     caller.read_ranges = source.read_ranges
-
-
-def _login_in(change: Mapping[str, Any]) -> tuple[str, str] | None:
-    """Return the user name and the password in a change, if it has a password."""
-    password = change.get("password")
-    return (str(change.get("name")), password) if password and isinstance(password, str) else None
-
-
-def hash_request(request: Mapping[str, Any], hashes: Mapping[str, Sequence[str]]) -> dict[str, Any]:
-    """Return a request with a hash in place of each password. This is slow, so call it on a thread.
-
-    A password that is among its user's `hashes` keeps that hash, and thus its login tokens.
-    """
-    logins = set(filter(None, map(_login_in, changes_of(request))))
-    found = {(name, secret): find_hash(hashes[name], secret) or hash_password(secret) for name, secret in logins}
-
-    def replace_password(change: Mapping[str, Any]) -> dict[str, Any]:
-        login = _login_in(change)
-        return dict(change) if login is None else {**change, "password": found[login]}
-
-    changes = []
-    for change in changes_of(request):
-        changes.append(replace_password(change))
-        if change.get("remove") == "password" and (login := _login_in(change)):
-            # If shards have added a password while they were apart, it has several hashes.
-            others = [each for each in hashes[login[0]] if each != found[login] and verify_password(each, login[1])]
-            changes += [{**change, "password": each} for each in others]
-    if "changes" in request or len(changes) > 1:
-        return {name: value for name, value in request.items() if name != "password"} | {"changes": changes}
-    return changes[0]
 
 
 def split_credentials(
@@ -602,32 +589,3 @@ def read_first_line(path: str) -> str:
             return file.readline().rstrip("\r\n")
     except UnicodeDecodeError:      # its message quotes a byte of the password
         raise ValueError(f"{path} is not valid UTF-8") from None
-
-
-def hash_password(password: str) -> str:
-    """Return the stored form of a password. This is slow, so call it on a thread."""
-    from argon2 import PasswordHasher
-
-    return PasswordHasher().hash(password)
-
-
-def find_hash(hashes: Sequence[str], password: str) -> str:
-    """Return the hash that a password matches, or an empty string. This is slow, so call it on a thread."""
-    return next((stored for stored in reversed(hashes) if verify_password(stored, password)), "")
-
-
-def verify_password(stored: str, password: str) -> bool:
-    """Return whether a password matches a hash. This is slow, so call it on a thread.
-
-    An empty hash never matches but still costs a check, so that unknown users are not rejected faster.
-    """
-    from argon2 import PasswordHasher
-    from argon2.exceptions import Argon2Error, InvalidHashError
-
-    hasher = PasswordHasher()
-    try:
-        return hasher.verify(stored or hasher.hash(password), password) and bool(stored)
-    except (Argon2Error, InvalidHashError) as error:
-        if str(error) in ("Memory allocation error", "Threading failure"):      # the password may well be right
-            raise MemoryError(f"Argon2 is out of memory ({error})") from error
-        return False

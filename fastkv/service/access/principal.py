@@ -28,10 +28,21 @@ class Caller:
     """Whether it has authenticated with one particular password."""
     read_ranges: tuple[object, ...] | None = None
     """What a user's `grants` let it read, to detect a change."""
+    partial_rights: frozenset[str] = frozenset()
+    """Further rights, of which its command rules deny a part. They apply only to Redis commands."""
 
     def has_permission(self, permission: str) -> bool:
         """Return whether the caller has an administrative permission."""
         return self.rights is None or permission in self.rights
+
+    def has_redis_permission(self, permission: str) -> bool:
+        """Return whether the caller has an administrative permission for a Redis command that its rules allow."""
+        return self.has_permission(permission) or permission in self.partial_rights
+
+    def find_denied(self, name: bytes, subcommand: bytes = b"") -> bytes | None:
+        """Return the full name of a Redis command if the caller's rules deny it, or else None."""
+        rules = None if self.grants is None else self.grants.commands
+        return None if rules is None else rules.find_denied(name, subcommand)
 
     @property
     def is_administrator(self) -> bool:

@@ -5,8 +5,7 @@ from dataclasses import replace
 from functools import partial
 
 from fastkv._core.codes import Consistency
-from fastkv._core.frontend.denials import range_denied
-from fastkv._core.operations import KeyAccess
+from fastkv._core.frontend.denials import read_denied
 from fastkv.config import NodeConfig
 from fastkv.errors import FastKVError, Moved, PermissionDenied, Unavailable
 from fastkv.model.shard_map import ALL_SLOTS, Shard, slot_of_range
@@ -94,7 +93,7 @@ class CrossShardService:
         """Read a page of all shards. Raise FastKVError, which names the shard, unless each of them has responded."""
         caller, db = identity.caller, request.db or 0
         if not may_read(caller, request.start, request.end, db):
-            raise PermissionDenied(range_denied(caller, KeyAccess.READS, request.start, request.end, db=db).decode())
+            raise PermissionDenied(read_denied(caller, request.start, request.end, db).decode())
         # A stale page could be from before the description that proves which slots it has.
         request = replace(request, consistency=Consistency.LINEARIZABLE, limit_bytes=self._limits.scan_page_bytes)
         rest = remaining_range(request)

@@ -12,7 +12,7 @@ from itertools import groupby, islice
 from operator import itemgetter
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.denials import action_denied, range_denied
+from fastkv._core.frontend.denials import action_denied, read_denied
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import CallbackSink, Outbox, status_message
 from fastkv._core.internal_key import split_key
@@ -141,7 +141,7 @@ class EncodedService:
         ended = False
         keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
         if not may_read(caller, *keys, db):
-            notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
+            notify(Status.PERMISSION_DENIED, 0, read_denied(caller, *keys, db))
             return lambda: None
 
         def begin() -> None:
@@ -151,7 +151,7 @@ class EncodedService:
             if may_read(caller, *keys, db):        # its permissions may have changed meanwhile
                 watch = self._watches.open(watch_filter.in_db(db), after, notify, unread)
             else:
-                notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
+                notify(Status.PERMISSION_DENIED, 0, read_denied(caller, *keys, db))
 
         def end() -> None:
             nonlocal ended, watch
@@ -251,8 +251,10 @@ class EncodedService:
 
 
 def may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
-    """Return whether a caller may read all of [start, end)."""
-    return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end, db)
+    """Return whether a caller may read all of [start, end) through another API than Redis'."""
+    if (grants := caller.grants) is None:
+        return True
+    return grants.covers(KeyAccess.READS, start, end, db) and grants.find_denied_read(start, end, db) is None
 
 
 def _deliver_leases(leases: Leases, now_ms: int, deliver: Deliver) -> Iterator[None]:

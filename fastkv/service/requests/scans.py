@@ -7,11 +7,10 @@ from functools import partial
 from typing import Any
 
 from fastkv._core.codes import Consistency, FrameFlag, Status
-from fastkv._core.frontend.denials import range_denied
+from fastkv._core.frontend.denials import read_denied
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_range
-from fastkv._core.operations import KeyAccess
 from fastkv._core.state.apply import Table
 from fastkv._core.state.shards.slots import moved_message
 from fastkv._core.state.store.store_lookup import WouldBlock
@@ -72,7 +71,7 @@ class ScanService:
             return
 
         if not may_read(caller, request.start, request.end, db):
-            text = range_denied(caller, KeyAccess.READS, request.start, request.end, db=db)
+            text = read_denied(caller, request.start, request.end, db)
             deliver(Status.PERMISSION_DENIED, 0, 0, text)
             return
         if request.cursor:
@@ -105,7 +104,7 @@ class ScanService:
             elif may_read(caller, request.start, request.end, db):      # permissions may have changed
                 self._serve_scan(request, db, finish)
             else:
-                text = range_denied(caller, KeyAccess.READS, request.start, request.end, db=db)
+                text = read_denied(caller, request.start, request.end, db)
                 finish(Status.PERMISSION_DENIED, 0, 0, text)
 
         if not self._work.submit("short page" if 0 < request.limit <= SHORT_PAGE_ITEMS else "page", serve):

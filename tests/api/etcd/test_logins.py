@@ -14,10 +14,12 @@ import redis
 from fastkv._core.redis.internal_commands.renew_logins import RENEW_LOGINS
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
+from fastkv.api.redis.dispatch import CATALOG
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, User
-from fastkv.service.access.authentication import Authenticator, hash_password
+from fastkv.service.access.authentication import Authenticator
 from fastkv.service.access.logins import Logins, login_id
+from fastkv.service.access.passwords import hash_password
 from fastkv.wire.credentials import encode_plain
 from tests.api.etcd.client import TIMEOUT_S, error_of, etcd_client, log_in
 from tests.api.etcd.watch_stream import WatchStream
@@ -146,6 +148,7 @@ def test_a_token_is_extended_by_its_use_and_then_expires():
     authenticator = Authenticator(
         node, Mock(), Logins(node, node.table, node.time, Mock(), 1), AuthSettings(enabled=True),
         guard=node.guard, time=node.time, watches=Mock(), submit=Mock(), wake=Mock(), on_switched=Mock(),
+        catalog=CATALOG,
     )  # fmt: skip
     try:
         asyncio.run(scenario(authenticator))

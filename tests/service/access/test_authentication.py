@@ -9,8 +9,9 @@ import pytest
 from argon2 import PasswordHasher
 
 from fastkv.kv.auth import AuthDocument, User
-from fastkv.service.access import authentication
-from fastkv.service.access.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_password, hash_token
+from fastkv.service.access import authentication, passwords
+from fastkv.service.access.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_token
+from fastkv.service.access.passwords import hash_password
 from fastkv.service.access.principal import UNRESTRICTED, Caller
 from tests.server.users import PASSWORD, known_users, made
 
@@ -58,9 +59,9 @@ def test_a_restarted_node_does_not_reject_credentials_that_may_be_in_its_log(mon
 def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
     checked: list[str] = []
     monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
-    real = authentication.verify_password
+    real = passwords.verify_password
     monkeypatch.setattr(
-        authentication, "verify_password", lambda stored, given: checked.append(given) or real(stored, given)
+        passwords, "verify_password", lambda stored, given: checked.append(given) or real(stored, given)
     )
 
     async def scenario() -> None:

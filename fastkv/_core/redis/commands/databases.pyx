@@ -17,7 +17,7 @@ from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.staging.changes cimport Change, Changes, DELETED
 from fastkv._core.redis.declarations.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport type_name
-from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ONLY, require_command
 from fastkv._core.redis.helpers.arguments cimport to_cursor, to_integer
 from fastkv._core.redis.helpers.glob cimport matches
 from fastkv._core.redis.helpers.sampling cimport invalid_scan_option
@@ -349,6 +349,7 @@ cdef int flushall(Context c, Arguments arguments) except -1:
 def flush_directly(Context c not None, list arguments not None):
     """Execute `DIRECT_FLUSH first stop FLUSHDB|FLUSHALL …` on a range of databases."""
     c.access, c.counts_reads = KeyAccess.WRITES, False
+    require_command(c, arguments[3].lower())
     try:
         flush(c, Arguments(arguments[3:]), int(arguments[1]), min(int(arguments[2]), <int>PRIVATE_DB))
     except ReplyError as error:

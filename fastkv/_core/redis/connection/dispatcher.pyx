@@ -115,11 +115,11 @@ cdef class Dispatcher(BaseConnection):
         self.slot, self.route = NO_SLOT, None
         if command is None and arguments.count == 1 and is_option(name, "multi"):
             self.state.last_command = b"multi"
-            return open_queue(self)
+            return FOR_OWNER if is_checked(self, MULTI_METRIC) else open_queue(self)
         if command is None and arguments.count == 1 and is_option(name, "exec"):
             self.state.last_command = b"exec"
-            return send_queue(self)
-        if command is None or not is_supported(self, command, arguments):
+            return FOR_OWNER if is_checked(self, EXEC_METRIC) else send_queue(self)
+        if command is None or not is_supported(self, command, arguments) or is_checked(self, command.metric):
             return FOR_OWNER
         if self.state.checked is not None and command.name in self.state.checked:
             return FOR_OWNER
@@ -262,6 +262,11 @@ cdef inline bint is_supported(Dispatcher self, Command command, Arguments argume
     if command.traits & NAMES_SCRIPT:       # the owner fetches it from another node
         return self.commands.engine.scripts.source(key_bytes(arguments.at(1))) is not None
     return not command.traits & NESTED
+
+
+cdef inline bint is_checked(Dispatcher self, uint16_t metric) noexcept:
+    """Return whether the user's rules may deny a command."""
+    return self.grants is not None and self.grants.commands is not None and self.grants.commands.is_checked[metric]
 
 
 cdef inline Slots current_slots(Dispatcher self):

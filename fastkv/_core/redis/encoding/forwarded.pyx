@@ -121,7 +121,7 @@ cdef class ReplyCollector(Sink):
             if watch.nbytes > WATCH_HEADER_BYTES:
                 key = skip(watch, WATCH_HEADER_BYTES)
                 if key.nbytes > MAX_KEY_BYTES or watch.at[8] == PRIVATE_DB or (
-                        self.grants is not None and not self.grants.may_read(watch.at[8], key.at, key.nbytes)):
+                        self.grants is not None and not self.grants.reads.has_key(watch.at[8], key)):
                     return watch
         return Key(NULL, 0)
 

@@ -44,7 +44,7 @@ from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.declarations.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, NAMES_SCRIPT
 
-from fastkv._core.frontend.denials import key_denied, range_denied
+from fastkv._core.frontend.denials import key_denied, range_denied, redis_command_denied
 from fastkv._core.redis.context import DENIAL
 
 cdef enum:
@@ -239,6 +239,8 @@ cdef bytes describe_denial(caller, bytes denial):
         raise ValueError(f"a denial of {len(denial)} bytes is truncated")
     access, db, is_range, key_len = DENIAL.unpack_from(denial)
     start, end = denial[DENIAL.size:DENIAL.size + key_len], denial[DENIAL.size + key_len:]
+    if not access:
+        return redis_command_denied(caller.name, start)
     return range_denied(caller, access, start, end, db=db) if is_range else key_denied(caller, access, start, db=db)
 
 

@@ -11,7 +11,7 @@ from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.encoding.argument_list cimport Arguments
 from fastkv._core.redis.declarations.command_table cimport find_command
-from fastkv._core.redis.context cimport Command, Context, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Command, Context, NO_SCRIPT, WRITES, WRITE_ONLY, require_command
 from fastkv._core.redis.lua.binary cimport open_bit, open_struct
 from fastkv._core.redis.lua.capi cimport (
     Debug, Function, GLOBALS, NUMBER, REGISTRY, RUNTIME_ERROR, STRING, State, TABLE, load_api, lua,
@@ -128,6 +128,7 @@ cdef bint run_server_command(Context c, Arguments arguments, int protocol) excep
     execute = c.shared.scripts.server_commands
     if execute is None or (<bytes>arguments[0]).lower() not in SERVER_COMMANDS:
         return False
+    require_command(c, (<bytes>arguments[0]).lower(), arguments[1] if arguments.count > 1 else b"")
     if c.shared.activity.on_script_command is not None:
         c.note_called(arguments)
     cdef bytes reply = execute(arguments[:], c.grants, c.db, protocol, partial(_spend, c.workspace))
@@ -172,6 +173,9 @@ cdef bint is_permitted(Context c, Command command, Arguments arguments) except -
     cdef bytes key
     if not command.traits & WRITE_ONLY:
         access |= KeyAccess.READS
+    if c.grants is not None and c.grants.commands is not None and (
+            c.grants.commands.find_denied(command.name, arguments[1] if arguments.count > 1 else b"")):
+        return False
     if c.grants is not None and command.accepts(arguments.count):
         for key in command.keys.find(arguments) or ():
             if not c.grants.allow_key(access, c.db, key, len(key), &denial):

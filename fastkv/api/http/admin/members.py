@@ -13,7 +13,8 @@ from fastkv.api.http.shards.forwarding import forward_if_named
 PREFIX = b"/cluster/members/"
 PROMOTE = b"/promote"
 ACCESS_FIELDS = {
-    "set", "add", "remove", "name", "roles", "password", "read", "write", "rights", "user", "sha256", "ends_ms", "note"
+    "set", "add", "remove", "name", "roles", "password", "read", "write", "rights", "commands", "user", "sha256",
+    "ends_ms", "note",
 }  # fmt: skip
 
 

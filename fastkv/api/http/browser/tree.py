@@ -6,8 +6,7 @@ from functools import partial
 from typing import Any
 
 from fastkv._core.codes import MAX_KEY_BYTES, Consistency, Status
-from fastkv._core.frontend.denials import range_denied
-from fastkv._core.operations import KeyAccess
+from fastkv._core.frontend.denials import read_denied
 from fastkv._core.redis.helpers.glob import literal_prefix
 from fastkv.api.http.browser.elements import DEFAULT_LIMIT, MAX_LIMIT, json_fields
 from fastkv.api.http.keys.records import expiry_fields
@@ -56,7 +55,7 @@ class Search:
             if failure is None:
                 service.peers.spawn(self._respond(work, is_slow=is_slow))
             elif failure.status == Status.PERMISSION_DENIED:
-                denial = range_denied(request.caller, KeyAccess.READS, self._start, self._end, db=self.db)
+                denial = read_denied(request.caller, self._start, self._end, self.db)
                 request.fail(error_from_status(failure.status, denial))
             else:
                 request.fail(read_error(failure))

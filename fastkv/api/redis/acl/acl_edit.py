@@ -4,22 +4,22 @@ The rules apply in order, as in Redis. If roles cannot express the result, the e
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from itertools import chain
 from typing import Any
 
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.key_set import EVERY_DB
 from fastkv._core.log.command import prefix_end
-from fastkv._core.redis.declarations.command_spec import CATEGORIES
-from fastkv.api.redis.acl.acl_rules import EVERY_KEY, as_in_redis, denied_commands, right_of
-from fastkv.api.redis.command_table import Command, with_engine_subcommands
-from fastkv.api.redis.commands.command_flags import categories_of
+from fastkv.api.redis.acl.acl_rules import EVERY_KEY, as_in_redis
+from fastkv.api.redis.acl.command_edit import CommandEdit
 from fastkv.api.redis.replies import CommandError, printable
 from fastkv.kv.auth import (
     ADMIN,
     ADMINISTRATOR,
     ALL_CHANNELS,
+    ALL_COMMANDS,
     ALL_KEYS,
     CHANNELS,
     AuthDocument,
@@ -28,6 +28,8 @@ from fastkv.kv.auth import (
     User,
     describe_range,
 )
+from fastkv.service.access.command_catalog import CommandCatalog
+from fastkv.service.access.passwords import SHA256_DIGEST
 
 Change = dict[str, Any]
 Scope = tuple[int, ...]
@@ -44,7 +46,8 @@ AFTER_EVERYTHING = (
     "Adding a pattern after the * pattern (or the 'all{0}' flag) is not valid and does not have any effect. Try "
     "'reset{0}' to start with an empty list of {1}"
 )
-"""Redis' own text."""
+INVALID_DIGEST = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+"""These are Redis' own texts."""
 
 
 def refusal(rule: bytes, reason: str) -> CommandError:
@@ -87,12 +90,12 @@ class Ranges:
 class UserEdit:
     """A user while rules are applied. The own role includes `admin`; the other roles are shared, and never change."""
 
-    def __init__(self, access: AuthDocument, name: str, table: Mapping[bytes, Command]) -> None:
+    def __init__(self, access: AuthDocument, name: str, catalog: CommandCatalog) -> None:
         self._channel_scopes: set[Scope] = {(CHANNELS,)} if access.has_explicit_channels else {(), (0,), (CHANNELS,)}
         """The scopes that grant channels."""
         self._access = access = access.with_explicit_channels()
         self._name = name
-        self._table = table
+        self._catalog = catalog
         self._own_name = OWN_ROLE_PREFIX + name
         held = access.users.get(name, User()).roles
         self._had_admin = ADMIN in held
@@ -102,8 +105,10 @@ class UserEdit:
         self._writes = Ranges(own.writes)
         shared = access.union_of(self._shared)
         self._shared_scopes = set(Ranges((*shared.reads, *shared.writes)).by_scope)
-        self._denied = dict.fromkeys(denied_commands(table, access.effective_role(name)), b"")
-        """The commands that need a right and are not allowed, each with the rule that has denied it."""
+        self._commands = CommandEdit(catalog, access.rules_of(held), access.union_of(held).rights)
+        own_rules = access.rules_of([role for role in held if role in (ADMIN, self._own_name)])
+        overrides_shared = self._had_admin and access.rules_of(self._shared)
+        self._original_commands = (ALL_COMMANDS,) if overrides_shared else own_rules[0] if own_rules else ()
         self._last_command_rule = b""
         self._password_changes: list[Change] = []
         self._unresolved: dict[str, CommandError] = {}
@@ -111,7 +116,7 @@ class UserEdit:
         self._original = self._own_role(), list(self._shared)
         if name not in access.users:
             self._unresolved["off"] = _unsupported(b"off", "every user is enabled, so a new one needs 'on'")
-            self._deny_all(b"-@all")
+            self._change_commands(b"-@all", b"-@all")
 
     def apply(self, rule: bytes) -> None:
         """Apply one rule. Raise CommandError if it is invalid or not supported."""
@@ -163,21 +168,22 @@ class UserEdit:
         self._writes.by_scope.clear()
         self._remove_passwords()
         self._unresolved["off"] = _unsupported(rule, "every user is enabled, so 'on' must follow")
-        self._deny_all(rule)
+        self._change_commands(rule, b"-@all")
 
     # -- passwords -----------------------------------------------------------------------------------------------------
 
     def _change_password(self, rule: bytes) -> None:
-        if rule.startswith((b"#", b"!")):
-            raise _unsupported(rule, "passwords are stored as Argon2 hashes: pass the password after '>' or '<'")
         try:
             password = rule[1:].decode()
         except UnicodeDecodeError:
             password = ""
+        if (is_digest := rule.startswith((b"#", b"!"))) and not SHA256_DIGEST.fullmatch(password):
+            raise refusal(rule, INVALID_DIGEST)
         if not password:
             raise _unsupported(rule, "a password must be valid UTF-8, and not empty")
-        action = "add" if rule.startswith(b">") else "remove"
-        self._password_changes.append({action: "password", "name": self._name, "password": password})
+        action = "add" if rule.startswith((b">", b"#")) else "remove"
+        change = {action: "password", "name": self._name, "password": password, "is_sha256": is_digest}
+        self._password_changes.append(change)
         if action == "add":
             self._unresolved.pop("nopass", None)
 
@@ -233,65 +239,35 @@ class UserEdit:
 
     # -- commands ------------------------------------------------------------------------------------------------------
 
-    def _deny_all(self, rule: bytes) -> None:
-        self._denied = dict.fromkeys(denied_commands(self._table, Role()), rule)
-        self._unresolved["-@all"] = _unsupported(rule, "roles restrict keys, not commands, so a user needs '+@all'")
-
     def _change_commands(self, rule: bytes, word: bytes) -> None:
-        self._last_command_rule = rule
-        if word == b"+@all":
-            self._denied.clear()
-            self._unresolved.pop("-@all", None)
-        elif word == b"-@all":
-            self._deny_all(rule)
-        elif word.startswith(b"+"):
-            for command in self._find_commands(rule, word[1:]):
-                self._denied.pop(command.name, None)
-            if "-@all" in self._unresolved:
-                reason = "roles restrict keys, not commands: use '+@all', with '%R~' for keys that are only read"
-                raise _unsupported(rule, reason)
-        else:
-            commands = self._find_commands(rule, word[1:])
-            if allowed := [each.name for each in commands if not right_of(each)]:
-                rights = " ".join(f"-{name}" for name in denied_commands(self._table, Role()))
-                reason = f"roles cannot deny '{min(allowed)}'. These rules withhold all rights: {rights}"
-                raise _unsupported(rule, reason)
-            self._denied |= {each.name: rule for each in commands}
-
-    def _find_commands(self, rule: bytes, name: bytes) -> list[Command]:
-        """Return the commands that a name or a category stands for, except those that fail or do nothing."""
-        known = with_engine_subcommands(self._table)
-        category = name.removeprefix(b"@").decode(errors="replace")
-        if name.startswith(b"@") and category in CATEGORIES:
-            found = [each for each in known.values() if category in categories_of(each)]
-        elif name in known:
-            found = [each for full, each in known.items() if name in (full, full.partition(b"|")[0])]
-        else:
+        text = word.decode(errors="replace")
+        if not self._catalog.is_known(text):
+            command = text.partition("|")[0]
+            if command.startswith("+") and self._catalog.named_by(command) == {command[1:]}:
+                raise _unsupported(rule, "a rule cannot depend on a command's first argument")
             raise refusal(rule, "Unknown command or category name in ACL")
-        return [each for each in found if not (each.group or each.remedy or each.name.endswith("|help"))]
+        self._commands.apply(text)
+        self._last_command_rule = rule
 
-    def _rights(self) -> frozenset[str]:
-        """Return the rights whose commands are allowed. Raise CommandError if only some of a right's commands are."""
-        rights = set()
-        for right in ADMINISTRATOR.rights:
-            names = sorted(each.name for each in self._table.values() if right_of(each) == right)
-            rules = [self._denied[name] for name in names if name in self._denied]
-            if not rules:
-                rights.add(right)
-            elif len(rules) < len(names):
-                reason = f"the right '{right}' allows all or none of {', '.join(names)}"
-                raise _unsupported(rules[0] or self._last_command_rule, reason)
-            elif right in self._access.union_of(self._shared).rights:
-                raise self._from_other_roles(rules[0])
-        return frozenset(rights)
+    def _own_commands(self) -> tuple[str, ...]:
+        """Return the rules for the own role. Raise CommandError if the shared roles would allow more."""
+        if not self._last_command_rule:
+            return self._original_commands
+        rules, shared = self._commands.rules, self._access.rules_of(self._shared)
+        own = (" ".join(rules),)
+        allows_more = self._catalog.denied_to((own, *shared)) != self._catalog.denied_by(rules)
+        if allows_more or not self._access.union_of(self._shared).rights <= self._commands.rights:
+            raise self._from_other_roles(self._last_command_rule)
+        return () if rules == [ALL_COMMANDS] and not shared else own
 
     # -- the result ----------------------------------------------------------------------------------------------------
 
     def _own_role(self) -> Role:
-        role = Role(_join_all_keys(self._reads), _join_all_keys(self._writes), self._rights())
+        rights = frozenset(self._commands.rights)
+        role = Role(_join_all_keys(self._reads), _join_all_keys(self._writes), rights, self._own_commands())
         if role == ADMINISTRATOR:
             return role
-        return Role(role.reads, role.writes, role.rights - self._access.union_of(self._shared).rights)
+        return replace(role, rights=rights - self._access.union_of(self._shared).rights)
 
     def changes(self) -> list[Change]:
         """Return the changes for one `rules` request. Raise CommandError if roles cannot express the result."""
@@ -314,6 +290,7 @@ class UserEdit:
             "read": list(map(describe_range, own.reads)),
             "write": list(map(describe_range, own.writes)),
             "rights": sorted(own.rights),
+            "commands": list(own.commands),
         }
         return [role, {**user, "roles": [*self._shared, self._own_name]}, *self._password_changes]
 

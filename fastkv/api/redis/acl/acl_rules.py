@@ -1,25 +1,14 @@
 """Describes a user's roles in the notation of Redis' ACL rules, with Valkey's `db=` and `alldbs` for the database."""
 
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from fastkv._core.key_set import EVERY_DB
 from fastkv._core.log.command import prefix_end
 from fastkv.kv.auth import ALL_KEYS, CHANNELS, Range, Role
 
 EVERY_KEY: Range = (b"", b"", EVERY_DB)
-LOG_COMMANDS = ("monitor", "slowlog|get")
-"""Their handlers check the right `log` themselves, together with the permission to read every key."""
 KEY_PREFIXES = {"RW": "~", "R": "%R~", "W": "%W~"}
-
-
-class Command(Protocol):
-    """The part of a command's descriptor that is needed here."""
-
-    @property
-    def name(self) -> str: ...
-    @property
-    def permission(self) -> str: ...
 
 
 class Selector(NamedTuple):
@@ -33,16 +22,6 @@ class Selector(NamedTuple):
 def escape_name(name: str) -> str:
     """Return the name of a user or a role as one word, for a line whose fields are separated by spaces."""
     return name.replace(" ", r"\x20")
-
-
-def right_of(command: Command) -> str:
-    """Return the right without which a command always fails, or an empty string."""
-    return "log" if command.name in LOG_COMMANDS else command.permission
-
-
-def denied_commands(table: Mapping[bytes, Command], role: Role) -> list[str]:
-    """Return the sorted names of the commands for which a role lacks the right."""
-    return sorted(each.name for each in table.values() if right_of(each) not in ("", *role.rights))
 
 
 def as_in_redis(ranges: Iterable[Range]) -> list[Range]:

@@ -7,10 +7,12 @@ from dataclasses import replace
 from itertools import filterfalse, islice
 
 from fastkv._core.frontend.acl import Grants
+from fastkv._core.frontend.denials import redis_command_denied
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.declarations.command_spec import CATEGORIES, CONTAINER, Spec
-from fastkv.api.redis.acl.acl_rules import Selector, denied_commands, escape_name, right_of, selectors_of
+from fastkv.api.redis.acl.acl_rules import Selector, escape_name, selectors_of
+from fastkv.api.redis.acl.command_edit import CommandEdit
 from fastkv.api.redis.command_table import Command, find, help_command, unsupported, with_engine_subcommands
 from fastkv.api.redis.commands import acl_changes
 from fastkv.api.redis.commands.arguments import parse_int64
@@ -20,7 +22,7 @@ from fastkv.api.redis.messaging.pubsub import may_subscribe
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
-from fastkv.kv.auth import ADMIN, AuthDocument, Role, User
+from fastkv.kv.auth import ADMIN, AuthDocument, User
 from fastkv.service.requests.slices import in_chunks, pause
 
 Table = Mapping[bytes, Command]
@@ -128,59 +130,65 @@ async def _find_denied_key(grants: Grants, command: Command, arguments: Sequence
     )
 
 
+def _commands_of(session: Session, access: AuthDocument, name: str) -> str:
+    roles = access.users[name].roles
+    catalog = session.service.authenticator.catalog
+    return CommandEdit(catalog, access.rules_of(roles), access.union_of(roles).rights).describe()
+
+
+def _flags_of(user: User) -> list[str]:
+    return ["on", "nopass", "sanitize-payload"] if user is OPEN_DEFAULT else ["on", "sanitize-payload"]
+
+
+def _format_selector(selector: Selector, commands: str) -> str:
+    """Return a selector's rules. Redis has no rule for databases, and Valkey's default is all of them."""
+    databases = "" if selector.databases == "alldbs" else selector.databases
+    return " ".join(filter(None, (selector.keys, selector.channels or "resetchannels", databases, commands)))
+
+
+async def list_users(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL LIST: describe each user in one line."""
+    access = await _access(session)
+    lines = []
+    for name in sorted(access.users):
+        commands = _commands_of(session, access, name)
+        first, *others = (_format_selector(each, commands) for each in selectors_of(access.effective_role(name)))
+        rules = " ".join([*_flags_of(access.users[name]), first, *(f"({each})" for each in others)])
+        lines.append(b"user %b %b" % (escape_name(name).encode(), rules.encode("latin-1")))
+        await pause()
+    return lines
+
+
+async def get_user(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL GETUSER name: describe a user's roles and permissions."""
+    await session.confirm_permissions()
+    if arguments[0] != session.caller.name.encode() or session.caller.revoked:
+        session.require_permission("users")
+    access = await _access(session)
+    name = arguments[0].decode(errors="replace")
+    if name not in access.users:
+        return None
+    commands = _commands_of(session, access, name)
+
+    def describe(selector: Selector) -> dict[bytes, Reply]:
+        fields = {"commands": commands, **selector._asdict()}
+        return {field.encode(): rules.encode("latin-1") for field, rules in fields.items()}
+
+    first, *others = map(describe, selectors_of(access.effective_role(name)))
+    return {
+        b"flags": [each.encode() for each in _flags_of(access.users[name])],
+        b"passwords": [HIDDEN_PASSWORD] * len(access.users[name].passwords),
+        **first,
+        b"selectors": others,
+        b"roles": " ".join(map(escape_name, access.users[name].roles)).encode(),
+    }
+
+
 class _Descriptions:
     """The subcommands that need the table of all commands."""
 
     def __init__(self, table: Table) -> None:
         self._table = table
-
-    def _commands_of(self, role: Role) -> str:
-        return " ".join(["+@all", *(f"-{name}" for name in denied_commands(self._table, role))])
-
-    async def list_users(self, session: Session, arguments: Sequence[bytes]) -> Reply:
-        """ACL LIST: describe each user in one line."""
-        access = await _access(session)
-        lines = []
-        for name in sorted(access.users):
-            role = access.effective_role(name)
-            first, *others = (
-                " ".join(filter(None, (each.keys, each.channels or "resetchannels", each.databases)))
-                + f" {self._commands_of(role)}"
-                for each in selectors_of(role)
-            )
-            flags = "on nopass" if access.users[name] is OPEN_DEFAULT else "on"
-            rules = " ".join([flags, first, *(f"({each})" for each in others)])
-            lines.append(b"user %b %b" % (escape_name(name).encode(), rules.encode("latin-1")))
-            await pause()
-        return lines
-
-    async def get_user(self, session: Session, arguments: Sequence[bytes]) -> Reply:
-        """ACL GETUSER name: describe a user's roles and permissions."""
-        await session.confirm_permissions()
-        if arguments[0] != session.caller.name.encode() or session.caller.revoked:
-            session.require_permission("users")
-        access = await _access(session)
-        name = arguments[0].decode(errors="replace")
-        if name not in access.users:
-            return None
-        role = access.effective_role(name)
-
-        def describe(selector: Selector) -> dict[bytes, Reply]:
-            fields = {"commands": self._commands_of(role), **selector._asdict()}
-            return {field.encode(): rules.encode("latin-1") for field, rules in fields.items()}
-
-        first, *others = map(describe, selectors_of(role))
-        return {
-            b"flags": [b"on", b"nopass"] if access.users[name] is OPEN_DEFAULT else [b"on"],
-            b"passwords": [HIDDEN_PASSWORD] * len(access.users[name].passwords),
-            **first,
-            b"selectors": others,
-            b"roles": " ".join(map(escape_name, access.users[name].roles)).encode(),
-        }
-
-    async def set_user(self, session: Session, arguments: Sequence[bytes]) -> Reply:
-        """ACL SETUSER name [rule …]: create or change a user on all nodes and shards."""
-        return await acl_changes.set_user(session, arguments, self._table)
 
     async def categories(self, session: Session, arguments: Sequence[bytes]) -> Reply:
         """ACL CAT [category]: list the categories, or the commands in one."""
@@ -203,8 +211,12 @@ class _Descriptions:
             raise CommandError(f"ERR Command '{printable(words[0])}' not found")
         command, role, grants = find(self._table, words), access.effective_role(name), Grants(name)
         grants.replace(role.reads, role.writes)
-        if right_of(command) not in ("", *role.rights):
-            return f"User {name} has no permissions to run the '{command.name}' command".encode()
+        rules = session.service.authenticator.catalog.resolve(access.rules_of(access.users[name].roles))
+        subcommand = words[1] if command.engine and words[1:] else b""
+        if rules is not None and (full_name := rules.find_denied(command.name.encode(), subcommand)):
+            return redis_command_denied(name, full_name)
+        if command.permission not in ("", *role.rights):
+            return redis_command_denied(name, command.name.encode())
         noun, denied = b"channel", None
         if command.publishes:
             denied = None if grants.covers_channels(KeyAccess.WRITES, words[1], words[1] + b"\0") else words[1]
@@ -234,16 +246,14 @@ def build_commands(table: Table) -> Sequence[Command]:
             "acl|dryrun", -4, Spec(flags="noscript loading stale"), on_session=descriptions.dry_run, permission="users"
         ),
         Command("acl|genpass", -2, Spec(flags="noscript loading stale"), on_session=generate_password),
-        Command("acl|getuser", 3, Spec(flags="admin noscript loading stale"), on_session=descriptions.get_user),
-        Command(
-            "acl|list", 2, Spec(flags="noscript loading stale"), on_session=descriptions.list_users, permission="users"
-        ),
+        Command("acl|getuser", 3, Spec(flags="admin noscript loading stale"), on_session=get_user),
+        Command("acl|list", 2, Spec(flags="noscript loading stale"), on_session=list_users, permission="users"),
         Command("acl|log", -2, Spec(flags="noscript loading stale"), on_session=denials, permission="users"),
         Command(
             "acl|setuser",
             -3,
             Spec(flags="noscript loading stale", tips="request_policy:all_nodes response_policy:all_succeeded"),
-            on_session=descriptions.set_user,
+            on_session=acl_changes.set_user,
             permission="users",
         ),
         Command("acl|users", 2, Spec(flags="noscript loading stale"), on_session=users, permission="users"),

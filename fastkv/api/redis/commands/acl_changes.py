@@ -8,7 +8,6 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.acl.acl_edit import Change, UserEdit, plan_removal, refusal
-from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.client_commands import kill_removed
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER
 from fastkv.api.redis.errors import error_for_status
@@ -32,8 +31,8 @@ OPEN_DEFAULT = (
 )
 
 
-async def set_user(session: Session, arguments: Sequence[bytes], table: Mapping[bytes, Command]) -> Reply:
-    """Execute ACL SETUSER. `table` has all commands."""
+async def set_user(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL SETUSER name [rule …]: create or change a user on all nodes and shards."""
     name = arguments[0].decode(errors="replace")
     if name.encode() != arguments[0]:
         raise CommandError("ERR invalid user name: it must be valid UTF-8")
@@ -47,7 +46,7 @@ async def set_user(session: Session, arguments: Sequence[bytes], table: Mapping[
     async def plan(access: AuthDocument) -> list[Change]:
         if name not in access.users and (" " in name or "\0" in name):
             raise CommandError("ERR Usernames can't contain spaces or null characters")
-        edit = UserEdit(access, name, table)
+        edit = UserEdit(access, name, session.service.authenticator.catalog)
         for rule in arguments[1:]:
             edit.apply(rule)
             await pause()

@@ -80,7 +80,7 @@ def _flags(session: Session) -> str:
 def _visible(session: Session, permission: str) -> list[Session]:
     """Return this node's sessions if the caller has `permission`, and otherwise only those of the caller's user."""
     caller, sessions = session.caller, session.clients.sessions.values()
-    if caller.has_permission(permission):
+    if caller.has_redis_permission(permission):
         return list(sessions)
     if caller.name and not caller.revoked:
         return _sessions_of(session.clients, caller.name.encode())
@@ -95,7 +95,7 @@ def _sessions_of(clients: ClientRegistry, user: bytes) -> list[Session]:
 async def _ask_peers(session: Session, permission: str, arguments: Sequence[bytes]) -> dict[str, PeerReply | None]:
     """Execute a subcommand on the sessions of the peers that `_visible` would return there."""
     caller = session.caller
-    if caller.has_permission(permission):
+    if caller.has_redis_permission(permission):
         return await session.service.peers.ask_all(ClientCommand(b"", list(arguments)))
     if caller.name and not caller.revoked:
         return await session.service.peers.ask_all(ClientCommand(caller.name.encode(), list(arguments)))

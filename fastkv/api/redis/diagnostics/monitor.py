@@ -81,7 +81,8 @@ class Monitor:
         output = "".join(f"+{line}\r\n" for line in lines).encode()
         for viewer in list(self.viewers):
             caller = viewer.connection.caller
-            if not caller.has_permission(PERMISSION) or not caller.may_read_everything:
+            has_right = caller.has_redis_permission(PERMISSION) and not caller.find_denied(b"monitor")
+            if not has_right or not caller.may_read_everything:
                 viewer.drop("it has lost the permissions for MONITOR")
             elif output:
                 viewer.push(output)

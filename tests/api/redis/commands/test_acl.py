@@ -48,7 +48,7 @@ def test_genpass_returns_random_digits(conn: Client) -> None:
 
 
 def test_without_authentication_there_is_only_the_default_user(conn: Client) -> None:
-    assert conn("acl list") == [b"user default on nopass ~* &* alldbs +@all"]
+    assert conn("acl list") == [b"user default on nopass sanitize-payload ~* &* +@all"]
 
 
 def test_users_are_described_without_their_hashes(alice: Client) -> None:
@@ -58,7 +58,7 @@ def test_users_are_described_without_their_hashes(alice: Client) -> None:
     assert commands.startswith(b"+@all -")
     assert {b"-client|pause", b"-acl|list"} < set(commands.split())
     assert described == {
-        b"flags": [b"on"],
+        b"flags": [b"on", b"sanitize-payload"],
         b"passwords": [b"(redacted)"],
         b"keys": b"~rw:* %R~r:* %W~w:*",
         b"channels": b"",
@@ -67,8 +67,9 @@ def test_users_are_described_without_their_hashes(alice: Client) -> None:
         b"roles": b"web",
     }
     assert alice("acl list") == [
-        b"user alice on ~* &* alldbs +@all",
-        b"user bob on ~rw:* %%R~r:* %%W~w:* resetchannels db=0 %b (%%R~* resetchannels db=1 %b)" % (2 * (commands,)),
+        b"user alice on sanitize-payload ~* &* +@all",
+        b"user bob on sanitize-payload ~rw:* %%R~r:* %%W~w:* resetchannels db=0 %b (%%R~* resetchannels db=1 %b)"
+        % (commands, commands),
     ]
 
 

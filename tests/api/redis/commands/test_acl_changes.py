@@ -3,12 +3,14 @@
 import logging
 from contextlib import closing
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 
 import argon2
 import pytest
 
 from fastkv.api.redis.commands import acl_changes
+from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.service.access import authentication
 from tests.api.redis.client import OK, Client, parse
 from tests.api.redis.real_redis import RealRedis, installed
@@ -30,6 +32,9 @@ def alice(secured: Served) -> Client:
 
 SETUPS = [
     ["on >p +@all"],
+    ["on >p ~*"],
+    [f"on #{sha256(b'p').hexdigest()} #{sha256(b'q').hexdigest()} ~a* +@read", f"!{sha256(b'q').hexdigest()}"],
+    [f"on #{sha256(b'q').hexdigest()} >p ~a* +@all -set", "<q"],
     ["on >p ~* &* +@all"],
     ["on >p allkeys allcommands"],
     ["on >p allchannels +@all"],
@@ -76,7 +81,7 @@ def test_a_user_may_do_what_redis_allows(served: Served, secured: Served, tmp_pa
             ours, theirs = (dict(zip(each[::2], each[1::2], strict=True)) for each in (ours, theirs))
             assert len(ours[b"passwords"]) == len(theirs[b"passwords"])
             for field in b"keys", b"channels", b"commands":
-                expected = theirs[field].replace(b"**", b"*").replace(b" +get", b"")
+                expected = theirs[field].replace(b"**", b"*")
                 assert set(ours[field].split()) == set(expected.split()), (setup, field)
         for command in ERRORS:
             assert admin.raw(f"acl {command}") == redis(b"acl", *command.encode().split()), command
@@ -88,11 +93,10 @@ def test_a_user_may_do_what_redis_allows(served: Served, secured: Served, tmp_pa
 @pytest.mark.parametrize(
     ("rules", "named"),
     [
-        *((rule, rule) for rule in ["off", "nopass", "~a*b", "~a?", "&[ab]", "-get", "-@dangerous", "-@admin"]),
-        *((rule, rule) for rule in ["-@all", "reset", "(~a)", "db=1", "-acl|setuser", "skip-sanitize-payload"]),
-        ("-@all +@read", "+@read"),
-        ("reset on >p", "reset"),
-        ("#" + "5" * 64, "#..."),
+        *((rule, rule) for rule in ["off", "nopass", "~a*b", "~a?", "&[ab]", "+select|0", "-config|odd"]),
+        *((rule, rule) for rule in ["reset", "(~a)", "db=1", "skip-sanitize-payload"]),
+        ("#" + "5" * 63, "#..."),
+        ("!" + "5" * 64, "<..."),
         (">", ">..."),
         ("<unknown", "<..."),
     ],
@@ -105,19 +109,18 @@ def test_a_refused_rule_is_named_and_changes_nothing(secured: Served, alice: Cli
     assert secured.service.access == before
 
 
-def test_a_new_user_must_be_enabled_and_have_commands(alice: Client) -> None:
+def test_a_new_user_must_be_enabled(alice: Client) -> None:
     assert "a new one needs 'on'" in str(alice("acl setuser carol >p +@all"))
-    assert "needs '+@all'" in str(alice("acl setuser carol on >p ~*"))
     assert alice("acl getuser carol") is None
 
 
 def test_the_rules_that_withhold_all_rights_are_those_that_are_reported(secured: Served, alice: Client) -> None:
-    rules = str(alice("acl setuser carol on >p ~* +@all -@admin")).partition("all rights: ")[2].partition(";")[0]
+    rules = " ".join(sorted(f"-{each.name}" for each in COMMANDS.values() if each.permission))
     assert alice(f"acl setuser carol on >p ~c* &d +@all {rules}") == OK
     carol = secured.connect("auth carol p")
     assert carol.replies("acl setuser carol +@all", "monitor", "slowlog len", "get c") == [*["NOPERM"] * 3, None]
     (line,) = [each.decode() for each in alice("acl list") if each.startswith(b"user carol")]
-    assert line == f"user carol on ~c* &d alldbs +@all {rules}"
+    assert line == f"user carol on sanitize-payload ~c* &d +@all {rules}"
     assert alice(f"acl setuser dave {line.removeprefix('user carol')}") == OK
     access = secured.service.access
     assert access.effective_role("dave") == access.effective_role("carol")
