@@ -17,7 +17,6 @@ from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u32, store_u32
 from fastkv._core.internal_key cimport Key, compare_keys, key_bytes
 from fastkv._core.invariant cimport invariant
-from fastkv._core.limits cimport KEY_WORK
 from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.changes.edits cimport add_differences, begin_rewind, finish_rewind, is_edit
@@ -31,7 +30,6 @@ from fastkv._core.state.views.read_view cimport TableView
 cdef enum:
     LAYERS = 3                      # previous records, the active memtable, and the one being flushed
     KEYS_PER_WORK = 8               # this merge is as many times faster than that of a `TableView`
-    MIN_READ_KEYS = 8               # a read costs at least as much as visiting this many keys
     KEY_OVERHEAD_BYTES = 100        # roughly what a memtable needs for each key besides its contents
     CATCH_UP_CHANGES = 20_000       # the work of one `catch_up`, which takes about a millisecond
     CATCH_UP_BYTES = 512 << 10
@@ -172,18 +170,17 @@ cdef class RangeView:
 def read_now(Keyspace keys not None, span, Py_ssize_t max_keys):
     """Do the same as `RangeView.read` for the current state of `keys`. Raises WouldBlock like `require_span`."""
     keys.require_span(span)
-    cdef TableView view
-    found = None
-    if keys.store_lookup is not None and keys.has_latest_store():
-        found = keys.store_lookup.read_short_keys(span, True)
-    if found is None:
-        view = keys.open_now()
-        try:
+    cdef TableView view = keys.open_now()
+    try:
+        found = None
+        if keys.store_lookup is not None and keys.has_latest_store():
+            found = keys.store_lookup.read_short_keys(span, True)
+        if found is None:
             found = read_stored(view, span)
-        finally:
-            keys.close_now(view)
-    keys.work += KEY_WORK * (MIN_READ_KEYS + span.limit // KEYS_PER_WORK)
-    return merge((None, keys.active, keys.flushing), keys.revision + 1, span, found[0], found[1], max_keys)
+        view.examined_keys = span.limit // KEYS_PER_WORK
+        return merge((None, view.newer, view.older), view.revision, span, found[0], found[1], max_keys)
+    finally:
+        keys.close_now(view)
 
 
 cdef tuple read_stored(TableView view, span):
