@@ -158,7 +158,8 @@ class NodeService:
             guard=node.guard, time=node.time, watches=node.watches, submit=node.admin, wake=self._wake,
             on_switched=listeners.on_auth_switched, catalog=listeners.catalog,
         )  # fmt: skip
-        node.commands.engine.set_rule_resolver(listeners.catalog.resolve)
+        self.catalog = listeners.catalog
+        node.commands.engine.set_rule_resolver(self.catalog.resolve)
 
     def _create_shards(
         self, config: NodeConfig, node: Node, listeners: ServiceListeners, connect: Connect, forwarder: Forwarder | None

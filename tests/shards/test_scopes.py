@@ -352,6 +352,17 @@ def test_commands_on_users_cover_all_shards(two):
 
 
 @e2e
+@case_of(COMMANDS_ON_ALL, "user import")
+def test_users_are_imported_on_all_shards(two, tmp_path):
+    (file := tmp_path / "users.acl").write_text("user imported on ~* +@read\n")
+    two.done("user import", str(file), "--endpoints", two.b.endpoint)
+    two.wait_for_access("users", "imported", is_present=True)
+    for kind, name in ("users", "imported"), ("roles", "acl:imported"):
+        two.done(f"{kind[:-1]} remove {name}")
+        two.wait_for_access(kind, name, is_present=False)
+
+
+@e2e
 @case_of(COMMANDS_ON_ALL, "user init")
 def test_the_first_user_is_created_on_all_shards(deployment):
     (a,), (b,) = deployment.start(a=1, b=1)

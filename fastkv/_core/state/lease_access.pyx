@@ -44,7 +44,7 @@ cdef class LeaseAccess:
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1:
         self.work = 0
         self.permitted.clear()
-        self.writable = None if user.ranges_bytes else self.auth.keys_of(user.user_id)[1]
+        self.writable = None if user.ranges_bytes else self.auth.permissions_of(user.user_id)[1]
         return self.allows_command(user, operation, command)
 
     cdef bint allows_command(self, const User* user, const Operation* operation, const Command* command) except -1:

@@ -23,7 +23,6 @@ from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
 from fastkv.api.memory_costs import REQUEST_BYTES, watch_bytes
 from fastkv.node.requests.watches import Watch, WatchFilter
-from fastkv.service.requests.encoded import may_read
 from fastkv.service.requests.results import Failure
 
 TICK_S = 1.0
@@ -341,7 +340,7 @@ class WatchStream:
             self._interrupt("the stream's credentials are no longer valid")
             return False
         end = wanted.start + b"\0" if wanted.end is None else wanted.end
-        return may_read(caller, wanted.start, end, 0)
+        return caller.may_read(wanted.start, end, 0)
 
     def _oldest_start(self) -> int:
         return int(max(self._history.oldest + 1, self._table.compact_revision))

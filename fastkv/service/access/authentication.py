@@ -106,7 +106,7 @@ class Authenticator:
         *, guard: AuthGuard, time: ClusterTime, watches: WatchRegistry, submit: SubmitAdmin, wake: Callable[[], object],
         on_switched: Callable[[], object], catalog: CommandCatalog,
     ) -> None:  # fmt: skip
-        self.logins, self.catalog = logins, catalog
+        self.logins, self._catalog = logins, catalog
         self._settings = settings
         self.enabled = bool(settings.enabled)
         """Whether clients must authenticate."""
@@ -221,8 +221,8 @@ class Authenticator:
             if not self.access.has_explicit_channels:
                 reads, writes = reads.with_implied_channels(), writes.with_implied_channels()
             rules = self.access.rules_of(roles)
-            rights = self.catalog.complete_rights(role.rights, rules)
-            self._permissions[roles] = _Permissions(role, reads, writes, self.catalog.resolve(rules), rights)
+            rights = self._catalog.complete_rights(role.rights, rules)
+            self._permissions[roles] = _Permissions(role, reads, writes, self._catalog.resolve(rules), rights)
         permissions = self._permissions[roles]
         caller.grants.replace(permissions.reads, permissions.writes, permissions.commands)
         caller.rights = permissions.complete_rights
@@ -476,7 +476,7 @@ class Authenticator:
     def _check_rules(self, request: Mapping[str, Any]) -> None:
         """Raise ValueError if a change has an invalid command rule. A misspelt denial would otherwise deny nothing."""
         for text in (text for change in changes_of(request) for text in command_texts(change)):
-            for rule in filterfalse(self.catalog.is_known, parse_command_rules(text)):
+            for rule in filterfalse(self._catalog.is_known, parse_command_rules(text)):
                 raise ValueError(f"invalid command rule {rule!r}: no such command or category; see ACL CAT")
 
     def bootstrap_admin(self, path: str) -> None:

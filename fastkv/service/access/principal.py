@@ -54,6 +54,12 @@ class Caller:
         """Whether the caller may read all keys of all databases."""
         return self.grants is None or self.grants.covers_everything(KeyAccess.READS)
 
+    def may_read(self, start: bytes, end: bytes, db: int) -> bool:
+        """Return whether the caller may read all of [start, end) through another API than Redis'."""
+        if (grants := self.grants) is None:
+            return True
+        return grants.covers(KeyAccess.READS, start, end, db) and grants.find_denied_read(start, end, db) is None
+
     def owns(self, owner: int) -> bool:
         """Return whether this caller is the user with the id `owner`."""
         return self.grants is not None and self.grants.user_id == owner and not self.revoked

@@ -14,7 +14,6 @@ from fastkv.service.cross_shard.coverage import Action, Coverage
 from fastkv.service.cross_shard.deletion import RangeDeletion
 from fastkv.service.cross_shard.identity import Identity
 from fastkv.service.cross_shard.scan import PageMerge, remaining_range
-from fastkv.service.requests.encoded import may_read
 from fastkv.service.requests.key_value import KeyValueService
 from fastkv.service.requests.results import Page
 from fastkv.service.shards.local import LocalShard
@@ -92,7 +91,7 @@ class CrossShardService:
     async def scan(self, identity: Identity, request: Range, timeout_s: float | None = None) -> Page:
         """Read a page of all shards. Raise FastKVError, which names the shard, unless each of them has responded."""
         caller, db = identity.caller, request.db or 0
-        if not may_read(caller, request.start, request.end, db):
+        if not caller.may_read(request.start, request.end, db):
             raise PermissionDenied(read_denied(caller, request.start, request.end, db).decode())
         # A stale page could be from before the description that proves which slots it has.
         request = replace(request, consistency=Consistency.LINEARIZABLE, limit_bytes=self._limits.scan_page_bytes)

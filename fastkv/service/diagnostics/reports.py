@@ -39,7 +39,6 @@ from fastkv.service.diagnostics.key_usage import measure_part
 from fastkv.service.diagnostics.latency import LatencyMonitor
 from fastkv.service.diagnostics.live_settings import LiveSettings, parse_setting
 from fastkv.service.diagnostics.slow_log import SlowLog
-from fastkv.service.requests.encoded import may_read
 from fastkv.service.shards.trial import merge_records
 from fastkv.wire.peer_requests import Diagnose, PeerReply
 
@@ -143,7 +142,7 @@ class Diagnostics:
         db, prefix = integer_field(request, "db", 0, 0, self._config.limits.databases - 1), key_field(request, "prefix")
         start = max(prefix, key_field(request, "start"))
         end = min(filter(None, (prefix_end(prefix), key_field(request, "end"))), default=b"")
-        if not may_read(caller, start, end, db):
+        if not caller.may_read(start, end, db):
             raise error_for(Status.PERMISSION_DENIED, read_denied(caller, start, end, db).decode())
         table, ranges = self._table, self._ranges
         return await measure_part(table, ranges, db, prefix, start, end, _limit_of(request))

@@ -16,7 +16,6 @@ from fastkv._core.frontend.denials import action_denied, read_denied
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import CallbackSink, Outbox, status_message
 from fastkv._core.internal_key import split_key
-from fastkv._core.operations import KeyAccess
 from fastkv._core.state.apply import Table
 from fastkv._core.state.leases import LISTED_LEASE, Leases
 from fastkv.node.clocks.cluster_time import ClusterTime
@@ -140,7 +139,7 @@ class EncodedService:
         watch: Watch | None = None
         ended = False
         keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
-        if not may_read(caller, *keys, db):
+        if not caller.may_read(*keys, db):
             notify(Status.PERMISSION_DENIED, 0, read_denied(caller, *keys, db))
             return lambda: None
 
@@ -148,7 +147,7 @@ class EncodedService:
             nonlocal watch
             if ended:
                 return
-            if may_read(caller, *keys, db):        # its permissions may have changed meanwhile
+            if caller.may_read(*keys, db):        # its permissions may have changed meanwhile
                 watch = self._watches.open(watch_filter.in_db(db), after, notify, unread)
             else:
                 notify(Status.PERMISSION_DENIED, 0, read_denied(caller, *keys, db))
@@ -250,13 +249,6 @@ class EncodedService:
             self._ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
 
 
-def may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
-    """Return whether a caller may read all of [start, end) through another API than Redis'."""
-    if (grants := caller.grants) is None:
-        return True
-    return grants.covers(KeyAccess.READS, start, end, db) and grants.find_denied_read(start, end, db) is None
-
-
 def _deliver_leases(leases: Leases, now_ms: int, deliver: Deliver) -> Iterator[None]:
     """List all leases, and yield between large steps."""
     unix_ms = now_ms + leases.offset_ms
@@ -286,7 +278,7 @@ def _deliver_lease(caller: Caller, db: int, unix_ms: int, lease: Lease, keys: li
 
     def encoded(some: Sequence[bytes]) -> bytes:
         in_db = (key for its_db, key in map(split_key, some) if its_db == db)
-        readable = [key for key in in_db if may_read(caller, key, key + b"\0", db)]
+        readable = [key for key in in_db if caller.may_read(key, key + b"\0", db)]
         counts.append(len(readable))
         return encode_lease_keys(readable)
 

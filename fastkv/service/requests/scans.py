@@ -27,7 +27,7 @@ from fastkv.service.access.principal import UNRESTRICTED, Caller
 from fastkv.service.cluster.peer_requests import PeerRequests
 from fastkv.service.diagnostics.key_tree import KeySearch
 from fastkv.service.diagnostics.key_usage import measure_step
-from fastkv.service.requests.encoded import Deliver, EncodedService, may_read
+from fastkv.service.requests.encoded import Deliver, EncodedService
 from fastkv.service.requests.results import Failure
 from fastkv.service.requests.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
 from fastkv.service.requests.work_queue import WorkQueue
@@ -70,7 +70,7 @@ class ScanService:
             deliver(Status.INVALID_REQUEST, 0, 0, str(error).encode())
             return
 
-        if not may_read(caller, request.start, request.end, db):
+        if not caller.may_read(request.start, request.end, db):
             text = read_denied(caller, request.start, request.end, db)
             deliver(Status.PERMISSION_DENIED, 0, 0, text)
             return
@@ -101,7 +101,7 @@ class ScanService:
 
             if refusal := self._ingress.refuse_reads:
                 finish(refusal, 0, 0, status_message(refusal))
-            elif may_read(caller, request.start, request.end, db):      # permissions may have changed
+            elif caller.may_read(request.start, request.end, db):      # permissions may have changed
                 self._serve_scan(request, db, finish)
             else:
                 text = read_denied(caller, request.start, request.end, db)
@@ -223,7 +223,7 @@ class ScanService:
         deadline = self._request_time() + self._config.limits.request_timeout_ms / 1000
 
         def confirmed() -> None:
-            if not may_read(caller, start, end, db):     # permissions may have changed
+            if not caller.may_read(start, end, db):     # permissions may have changed
                 done(Failure(Status.PERMISSION_DENIED))
             elif (
                 historical or not leases.expiring_key_count or ingress.refuse_writes
@@ -235,7 +235,7 @@ class ScanService:
             else:
                 done(Failure(Status.TIMEOUT))
 
-        if not may_read(caller, start, end, db):
+        if not caller.may_read(start, end, db):
             done(Failure(Status.PERMISSION_DENIED))
         elif stale and not ingress.refuse_reads:
             done(None)

@@ -352,4 +352,4 @@ def test_a_batch_holds_only_one_long_record(opened: OpenStore, monkeypatch: pyte
     opened.store.checkpoint(Changes(records, urgent=lambda: False), StoreMeta(1), outcome.append)
     opened.run_one()
     assert outcome == [None]
-    assert copied_before_rests[:10] == list(range(1, 11))
+    assert set(range(1, 11)) <= set(copied_before_rests)

@@ -35,8 +35,8 @@ from fastkv._core.redis.helpers.rdb_writer import RdbWriter
 from fastkv._core.redis.helpers.stream_nodes import add_entries
 from fastkv._core.redis.json.normalize import normalize
 from fastkv._core.redis.declarations.key_specs import ONE_KEY
-from fastkv.rdb import documents, kinds
-from fastkv.rdb.values import DECODERS, INVALID_DATA, STREAM_VERSIONS, stream_state
+from fastkv.rdb import documents, kinds, values
+from fastkv.rdb.values import DECODERS, INVALID_DATA
 
 cdef bytes BAD_DATA = b"ERR Bad data format"
 cdef dict KEY_TYPES = {
@@ -207,7 +207,7 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
     if target.key_type == KeyType.TYPE_STREAM:
         stream = as_stream(c, target)
         add_entries(c, stream, cursor)
-        add_stream_state(stream, _checked_rows(c, stream_state(STREAM_VERSIONS[kind], cursor)))
+        add_stream_state(stream, _checked_rows(c, values.stream_state(values.STREAM_VERSIONS[kind], cursor)))
         stream.save()
     else:
         if kind in PLAIN_KINDS:

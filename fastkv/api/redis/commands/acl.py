@@ -132,7 +132,7 @@ async def _find_denied_key(grants: Grants, command: Command, arguments: Sequence
 
 def _commands_of(session: Session, access: AuthDocument, name: str) -> str:
     roles = access.users[name].roles
-    catalog = session.service.authenticator.catalog
+    catalog = session.service.catalog
     return CommandEdit(catalog, access.rules_of(roles), access.union_of(roles).rights).describe()
 
 
@@ -211,7 +211,7 @@ class _Descriptions:
             raise CommandError(f"ERR Command '{printable(words[0])}' not found")
         command, role, grants = find(self._table, words), access.effective_role(name), Grants(name)
         grants.replace(role.reads, role.writes)
-        rules = session.service.authenticator.catalog.resolve(access.rules_of(access.users[name].roles))
+        rules = session.service.catalog.resolve(access.rules_of(access.users[name].roles))
         subcommand = words[1] if command.engine and words[1:] else b""
         if rules is not None and (full_name := rules.find_denied(command.name.encode(), subcommand)):
             return redis_command_denied(name, full_name)

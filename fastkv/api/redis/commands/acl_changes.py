@@ -46,7 +46,7 @@ async def set_user(session: Session, arguments: Sequence[bytes]) -> Reply:
     async def plan(access: AuthDocument) -> list[Change]:
         if name not in access.users and (" " in name or "\0" in name):
             raise CommandError("ERR Usernames can't contain spaces or null characters")
-        edit = UserEdit(access, name, session.service.authenticator.catalog)
+        edit = UserEdit(access, name, session.service.catalog)
         for rule in arguments[1:]:
             edit.apply(rule)
             await pause()

@@ -2,25 +2,18 @@
 
 import logging
 from contextlib import closing
-from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
-import argon2
 import pytest
 
 from fastkv.api.redis.commands import acl_changes
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.service.access import authentication
 from tests.api.redis.client import OK, Client, parse
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.api.redis.served import Served
 
-
-@pytest.fixture(autouse=True)
-def cheap_passwords(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(argon2, "PasswordHasher", partial(argon2.PasswordHasher, 1, 8, 1))
-    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+pytestmark = pytest.mark.usefixtures("cheap_passwords")
 
 
 @pytest.fixture

@@ -9,10 +9,11 @@ import pytest
 from fastkv.api.redis.command_table import with_engine_subcommands
 from fastkv.api.redis.dispatch import CATALOG, COMMANDS
 from tests.api.redis.client import OK, Client, parse
-from tests.api.redis.commands.test_acl_changes import alice, cheap_passwords  # noqa: F401
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.api.redis.served import Served
 from tests.seeds import seeds
+
+pytestmark = pytest.mark.usefixtures("cheap_passwords")
 
 RULES = [
     "+@all -@dangerous", "+@read", "+@all -flushall", "+@read +@write -@dangerous +info", "+@all -@admin +client|list",
@@ -23,6 +24,13 @@ RULES = [
 TABLE = with_engine_subcommands(COMMANDS)
 OTHER_CATEGORIES = {b"script|flush"}
 """SCRIPT FLUSH needs a right here, so it is in @admin and @dangerous."""
+
+
+@pytest.fixture
+def alice(secured: Served) -> Client:
+    client = secured.login("alice")
+    client("acl deluser carol")
+    return client
 
 
 def dry_runs(call, names: list[bytes]) -> dict[bytes, bytes]:
@@ -41,8 +49,7 @@ def compare(admin: Client, redis: RealRedis, rules: str) -> None:
 
 
 @installed
-def test_the_reports_agree_with_redis(alice: Client, tmp_path: Path) -> None:  # noqa: F811
-    alice("hello 2")
+def test_the_reports_agree_with_redis(alice: Client, tmp_path: Path) -> None:
     with closing(RealRedis(tmp_path)) as redis:
         for rules in RULES:
             compare(alice, redis, rules)
@@ -55,7 +62,7 @@ def test_the_reports_agree_with_redis(alice: Client, tmp_path: Path) -> None:  #
 
 @installed
 @pytest.mark.parametrize("seed", seeds(5, quick=1))
-def test_random_rules_agree_with_redis(alice: Client, tmp_path: Path, seed: int) -> None:  # noqa: F811
+def test_random_rules_agree_with_redis(alice: Client, tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     with closing(RealRedis(tmp_path)) as redis:
         (categories,), (known,) = parse(redis(b"acl", b"cat")), parse(redis(b"command", b"list"))
@@ -66,7 +73,7 @@ def test_random_rules_agree_with_redis(alice: Client, tmp_path: Path, seed: int)
 
 
 @pytest.fixture
-def carol(secured: Served, alice: Client) -> Client:  # noqa: F811
+def carol(secured: Served, alice: Client) -> Client:
     assert alice("acl setuser carol on >p ~* &* +@all -@dangerous -incr -xinfo|stream -echo -pubsub|numpat") == OK
     alice("set kept 1")
     return secured.connect("auth carol p")
@@ -91,23 +98,23 @@ def test_a_script_can_check_the_rules(carol: Client) -> None:
 
 
 @pytest.mark.parametrize("queued", ["set kept 2", "client setname x"])
-def test_a_rule_applies_to_a_command_that_was_queued_before(carol: Client, alice: Client, queued: str) -> None:  # noqa: F811
+def test_a_rule_applies_to_a_command_that_was_queued_before(carol: Client, alice: Client, queued: str) -> None:
     assert carol.replies("multi", queued) == [OK, b"QUEUED"]
     alice("acl setuser carol -set -client|setname")
     assert b"no permissions to run" in carol.raw("exec")
     assert carol.replies("get kept", "client getname") == [b"1", None]
 
 
-def test_a_user_needs_only_the_commands_that_it_sends(secured: Served, alice: Client) -> None:  # noqa: F811
+def test_a_user_needs_only_the_commands_that_it_sends(secured: Served, alice: Client) -> None:
     alice("acl setuser carol on >p ~* &* +publish +flushdb +slowlog|get +client|list")
-    carol = secured.connect("auth carol p", "hello 2")
+    carol = secured.connect("auth carol p")
     assert carol.replies("publish c m", "flushdb", "ping", "multi", "select 1") == [0, OK, *["NOPERM"] * 3]
     assert isinstance(carol("slowlog get"), list)
     assert b"user=alice" in carol("client list")
     assert carol.replies("monitor", "reset") == ["NOPERM", b"RESET"]
 
 
-def test_one_command_of_a_right_does_not_bring_the_others(secured: Served, alice: Client) -> None:  # noqa: F811
+def test_one_command_of_a_right_does_not_bring_the_others(secured: Served, alice: Client) -> None:
     bob = secured.bob(read=["*"], write=["*"])
     assert alice("acl setuser bob -flushall +acl|users +client|pause") == OK
     assert bob.replies("acl users", "set k 1") == [[b"alice", b"bob"], OK]
@@ -116,7 +123,7 @@ def test_one_command_of_a_right_does_not_bring_the_others(secured: Served, alice
     assert secured.session(bob).caller.rights == frozenset()
 
 
-def test_only_the_roles_with_rules_decide(secured: Served, alice: Client) -> None:  # noqa: F811
+def test_only_the_roles_with_rules_decide(secured: Served, alice: Client) -> None:
     bob = secured.bob(read=["*"], write=["*"], commands="+@read")
     secured.change_users(set="role", name="status", rights=["status"])
     secured.change_users(set="role", name="writer", commands="+set")
