@@ -56,7 +56,7 @@ cdef enum Action:
     GET, SET, INCRBY
 
 cdef enum Operator:
-    AND, OR, XOR, NOT
+    AND, OR, XOR, NOT, ONLY_LEFT, ONLY_RIGHT
 
 cdef enum Overflow:
     WRAP, SATURATE, FAIL
@@ -70,7 +70,9 @@ cdef struct Step:
     int64_t offset
     int64_t operand
 
-cdef dict OPERATORS = {b"and": AND, b"or": OR, b"xor": XOR, b"not": NOT}
+cdef dict OPERATORS = {b"and": AND, b"or": OR, b"xor": XOR}
+# These combine the union of the other keys, on the left, with the first key.
+cdef dict FIRST_KEY_OPERATORS = {b"diff": ONLY_RIGHT, b"diff1": ONLY_LEFT, b"andor": AND}
 
 
 cdef int64_t to_offset(bytes text, int unit=1) except -1:
@@ -202,6 +204,8 @@ cdef int bitpos(Context c, Arguments arguments) except -1:
 cdef inline uint64_t combine_words(uint64_t left, uint64_t right, Operator operation) noexcept:
     if operation == AND:
         return left & right
+    if operation in (ONLY_LEFT, ONLY_RIGHT):
+        return (left ^ right) & (left if operation == ONLY_LEFT else right)
     return left | right if operation == OR else left ^ right if operation == XOR else ~right
 
 
@@ -213,7 +217,7 @@ cdef void combine(bytes result, Key source, Operator operation) noexcept:
         store_u64(out + i, combine_words(load_u64(out + i), load_u64(source.at + i), operation))
     for i in range(whole_bytes, source.nbytes):
         out[i] = <uint8_t>combine_words(out[i], source.at[i], operation)
-    if operation == AND:
+    if operation in (AND, ONLY_RIGHT):
         memset(out + source.nbytes, 0, len(result) - source.nbytes)
 
 
@@ -233,24 +237,55 @@ cdef Key read_source(Context c, Key key) except *:
     return empty() if value is None else value.stored
 
 
-cdef int bitop(Context c, Arguments arguments) except -1:
-    cdef bytes result, target = arguments[2]
+cdef bytes with_source(Context c, bytes result, Key source, Operator operation):
+    """Apply an operation to `result`, and return that or a longer copy."""
+    if source.nbytes > len(result):
+        result = padded_copy(c, borrow(result), source.nbytes)
+    combine(result, source, operation)
+    return result
+
+
+cdef bytes combine_keys(Context c, Arguments arguments, Py_ssize_t first, Operator operation):
+    cdef bytes result = padded_copy(c, read_source(c, arguments.at(first)), 0)
+    cdef Py_ssize_t i
+    for i in range(first + 1, arguments.count):
+        c.workspace.spend(len(result) // BYTES_PER_WORK)
+        result = with_source(c, result, read_source(c, arguments.at(i)), operation)
+    return result
+
+
+cdef bytes bits_of_one_key(Context c, Arguments arguments):
+    """Return the bits that an odd number of the keys have, except those that several have."""
+    cdef bytes common, odd = b"", several = b""
     cdef Py_ssize_t i
     cdef Key source
-    if arguments[1].lower() not in OPERATORS:
-        raise ReplyError(SYNTAX)
-    cdef Operator operation = OPERATORS[arguments[1].lower()]
-    if operation == NOT and arguments.count != 4:
-        raise ReplyError(b"ERR BITOP NOT must be called with a single source key.")
-    result = padded_copy(c, read_source(c, arguments.at(3)), 0)
-    if operation == NOT:
-        combine(result, borrow(result), NOT)
-    for i in range(4, arguments.count):
-        c.workspace.spend(len(result) // BYTES_PER_WORK)
+    for i in range(3, arguments.count):
+        c.workspace.spend(4 * len(odd) // BYTES_PER_WORK)
         source = read_source(c, arguments.at(i))
-        if source.nbytes > len(result):
-            result = padded_copy(c, borrow(result), source.nbytes)
-        combine(result, source, operation)
+        common = with_source(c, padded_copy(c, borrow(odd), 0), source, AND)
+        several = with_source(c, several, borrow(common), OR)
+        odd = with_source(c, odd, source, XOR)
+    return with_source(c, odd, borrow(several), ONLY_LEFT)
+
+
+cdef int bitop(Context c, Arguments arguments) except -1:
+    cdef bytes result, name = arguments[1].lower(), target = arguments[2]
+    if name == b"not":
+        if arguments.count != 4:
+            raise ReplyError(b"ERR BITOP NOT must be called with a single source key.")
+        result = combine_keys(c, arguments, 3, OR)
+        combine(result, borrow(result), NOT)
+    elif name == b"one":
+        result = bits_of_one_key(c, arguments)
+    elif name in OPERATORS:
+        result = combine_keys(c, arguments, 3, OPERATORS[name])
+    elif name not in FIRST_KEY_OPERATORS:
+        raise ReplyError(SYNTAX)
+    elif arguments.count == 4:
+        raise ReplyError(b"ERR BITOP %b must be called with at least two source keys." % name.upper())
+    else:
+        result = combine_keys(c, arguments, 4, OR)
+        result = with_source(c, result, read_source(c, arguments.at(3)), FIRST_KEY_OPERATORS[name])
     if result:
         c.put(borrow(target), KeyType.TYPE_STRING, borrow(result), 0)
         c.notify(borrow(target), EVENT_SET)
@@ -391,7 +426,7 @@ commands.add(
     "BITPOS key 0|1 [start [end [BYTE|BIT]]]: return the offset of the first such bit.")
 commands.add(
     bitop, -4, WRITES, Spec(KeyRange(2, -1, 1), "OW update", "RO access", flags="denyoom"),
-    "BITOP AND|OR|XOR|NOT destination key …: store the result; return its length.")
+    "BITOP AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE destination key …: store the result; return its length.")
 commands.add(
     bitfield, -2, WRITES,
     Spec(ONE_KEY, "RW access update variable_flags", flags="denyoom", key_flags_for=_key_flags_of_bitfield),

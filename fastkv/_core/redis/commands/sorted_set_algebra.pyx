@@ -39,6 +39,7 @@ cdef enum Aggregate:
     SUM
     MINIMUM
     MAXIMUM
+    COUNT                           # a sum in which every score is 1
 
 
 @cython.final
@@ -49,11 +50,12 @@ cdef class Source:
     cdef TreeCursor cursor          # likewise
     cdef Py_ssize_t count
     cdef double weight
+    cdef bint ignores_scores
 
     cdef double weigh(self, TreeCursor cursor) except? -1:
         """Return the weighted score at a cursor. It is NaN for infinity times zero."""
         cdef Key value = cursor.value()
-        return self.weight * decode_score(value.at) if value.nbytes else self.weight
+        return self.weight * decode_score(value.at) if value.nbytes and not self.ignores_scores else self.weight
 
 
 cdef Source open_source(Context c, Key key, Py_ssize_t* held_bytes):
@@ -93,7 +95,7 @@ cdef class Query:
         return 0 if self.result is None else self.result.add(store_score(encoded, score), skip(name, HASH_BYTES), score)
 
     cdef double combine(self, double total, double score) noexcept:
-        if self.aggregate == SUM:
+        if self.aggregate in (SUM, COUNT):
             return zero_if_nan(total + score)
         return score if (score < total if self.aggregate == MINIMUM else score > total) else total
 
@@ -109,6 +111,8 @@ cdef int to_aggregate(Key text) except -1:
         return MINIMUM
     if is_option(text, b"max"):
         return MAXIMUM
+    if is_option(text, b"count"):
+        return COUNT
     raise ReplyError(SYNTAX)
 
 
@@ -143,6 +147,8 @@ cdef Query parse_query(Context c, Arguments arguments, Py_ssize_t at, int accept
         else:
             raise ReplyError(SYNTAX)
         at += 1
+    for source in query.sources if query.aggregate == COUNT else ():
+        source.ignores_scores = True
     return query
 
 
@@ -262,7 +268,7 @@ cdef int zdiffstore(Context c, Arguments arguments) except -1:
     return store_result(c, difference_of(c, parse_query(c, arguments, 2, 0)), arguments.at(1), EVENT_ZDIFFSTORE)
 
 
-cdef str WEIGHTED_KEYS = "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX]"
+cdef str WEIGHTED_KEYS = "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT]"
 
 cdef CommandGroup commands = CommandGroup("sorted-set")
 commands.add(zunion, -3, 0, Spec(CountedKeys(at=1), "RO access", flags=""), f"ZUNION {WEIGHTED_KEYS} [WITHSCORES].")

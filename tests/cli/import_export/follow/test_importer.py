@@ -82,8 +82,8 @@ def test_the_changes_of_newer_servers_arrive(node: Node, call: Any, program: str
     ("program", "command"),
     [
         (REDIS_8, "XADD s IDMP producer 1 * f v"), (REDIS_8, "XNACK s g FAIL IDS 1 1"),
-        (REDIS_8, "XCFGSET s IDMP-DURATION 5"), (REDIS_8, "XIDMPRECORD s producer 1 1"), (REDIS_8, "BITOP DIFF k a b"),
-        (REDIS_8, "ZUNIONSTORE k 1 z AGGREGATE COUNT"), (REDIS_8, "ARSET k 0 v"), (REDIS_8, "VADD k VALUES 1 1 e"),
+        (REDIS_8, "XCFGSET s IDMP-DURATION 5"), (REDIS_8, "XIDMPRECORD s producer 1 1"),
+        (REDIS_8, "ARSET k 0 v"), (REDIS_8, "VADD k VALUES 1 1 e"),
         (VALKEY_9, "GEOSEARCHSTORE k z BYPOLYGON 3 0 0 5 0 0 5"), (VALKEY_9, "SET a v IFEQ get GET KEEPTTL"),
     ],
 )  # fmt: skip
