@@ -340,7 +340,7 @@ class WatchStream:
             self._interrupt("the stream's credentials are no longer valid")
             return False
         end = wanted.start + b"\0" if wanted.end is None else wanted.end
-        return caller.may_read(wanted.start, end, 0)
+        return bool(caller.may_read(wanted.start, end, 0))
 
     def _oldest_start(self) -> int:
         return int(max(self._history.oldest + 1, self._table.compact_revision))
