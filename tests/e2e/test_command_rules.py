@@ -6,6 +6,7 @@ import pytest
 import redis
 
 import fastkv
+from fastkv.wire.resp import encode_command
 from tests.cli.in_process import run
 from tests.framework.apis import Etcd, Gateway, every_api
 from tests.framework.clients import binary_client, cli_environment, login_of, redis_client
@@ -29,7 +30,8 @@ REQUESTS = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_secure_cluster(tmp_path_factory.mktemp("cluster"), etcd=True) as started:
+    settings = {"console": {"writes": True}}
+    with running_secure_cluster(tmp_path_factory.mktemp("cluster"), etcd=True, settings=settings) as started:
         add_user(started, "app", **EVERYTHING)
         yield started
 
@@ -93,6 +95,17 @@ def test_a_user_without_flushdb_cannot_delete_a_database(node: Node) -> None:
     with redis_client(node, "app") as client, pytest.raises(redis.exceptions.NoPermissionError, match="'flushdb'"):
         client.eval("return redis.call('flushdb')", 0)
     assert node.get("kept")[0] == 200
+
+
+def test_the_console_obeys_the_rules(node: Node) -> None:
+    restrict(node, "-flushall")
+    headers = {"Content-Type": "application/x-resp"}
+    denied, allowed = (
+        http(node, "POST", "/console/command", encode_command(words), **headers)[1]
+        for words in (["FLUSHALL"], ["GET", "kept"])
+    )
+    assert denied.startswith(b"-NOPERM User app has no permissions to run the 'flushall' command")
+    assert allowed == b"$1\r\n1\r\n"
 
 
 def test_without_select_there_is_only_database_0(node: Node) -> None:
