@@ -126,7 +126,7 @@ def test_a_right_opens_other_apis_only_with_all_its_commands(node: Node) -> None
 @pytest.mark.parametrize("rules", ["-flushal", "+@reed", "get", "", "+select|0"])
 def test_a_misspelt_rule_is_refused(cluster: Cluster, rules: str) -> None:
     status, body = cluster.leader().request("POST", "/cluster/access", {"set": "role", "name": "r", "commands": rules})
-    assert (status, "invalid command rule" in body["error"]) == (400, True)
+    assert (status, "invalid command rule" in body["error"]) == (409, True)
 
 
 def test_a_listed_role_can_be_set_again(cluster: Cluster, node: Node) -> None:

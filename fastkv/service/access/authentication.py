@@ -13,10 +13,9 @@ import math
 import os
 import time
 from base64 import b64decode
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from itertools import filterfalse
 from typing import Any, NamedTuple
 
 from fastkv._core.codes import Status
@@ -26,7 +25,7 @@ from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.key_set import KeySet
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.settings import AuthSettings
-from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User, changes_of, command_texts, parse_command_rules
+from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User, changes_of, command_texts
 from fastkv.node import NodeState
 from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.cluster.admin import SubmitAdmin
@@ -448,9 +447,12 @@ class Authenticator:
             return
         try:
             names = {login.name for login in filter(None, map(login_in, changes_of(request)))}
-            self._check_rules(request)
+            rules = [text for change in changes_of(request) for text in command_texts(change)]
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
+            return
+        for problem in filter(None, map(self._catalog.find_problem, rules)):
+            deliver(Status.CHANGE_REFUSED, {"error": problem})
             return
         if not names:
             self._submit(request, deliver)
@@ -472,12 +474,6 @@ class Authenticator:
                 self._submit({"if_version": self.version, **done.result()}, deliver)
 
         self._on_thread(partial(hash_request, request, hashes)).add_done_callback(hashed)
-
-    def _check_rules(self, request: Mapping[str, Any]) -> None:
-        """Raise ValueError if a change has an invalid command rule. A misspelt denial would otherwise deny nothing."""
-        for text in (text for change in changes_of(request) for text in command_texts(change)):
-            for rule in filterfalse(self._catalog.is_known, parse_command_rules(text)):
-                raise ValueError(f"invalid command rule {rule!r}: no such command or category; see ACL CAT")
 
     def bootstrap_admin(self, path: str) -> None:
         """On the leader of a cluster without users, create the administrator from the file at `path`.

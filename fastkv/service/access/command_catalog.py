@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from fastkv._core.frontend.command_rules import CommandRules
-from fastkv.kv.auth import UserRules
+from fastkv.kv.auth import UserRules, parse_command_rules
 
 CACHED_RULES = 1024
 
@@ -42,6 +42,14 @@ class CommandCatalog:
     def is_known(self, rule: str) -> bool:
         """Return whether a rule such as `-@admin` names a command, a subcommand or a category."""
         return rule[1:] in self._named
+
+    def find_problem(self, text: str) -> str:
+        """Return why a role cannot have these rules, or an empty string. A misspelt denial would deny nothing."""
+        try:
+            unknown = [rule for rule in parse_command_rules(text) if not self.is_known(rule)]
+        except ValueError as error:
+            return str(error)
+        return f"invalid command rule {unknown[0][:64]!r}: no such command or category; see ACL CAT" if unknown else ""
 
     def named_by(self, rule: str) -> set[str]:
         """Return the commands of a rule. One that a later release has stored may have none here."""
