@@ -8,7 +8,6 @@ from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.modules import MODULES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session
 from fastkv.api.redis.topology import proxied
@@ -110,7 +109,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
         b"id": session.id,
         b"mode": session.info.server_mode.encode(),
         b"role": b"replica" if other_primary(session) else b"master",
-        b"modules": MODULES,
+        b"modules": (),
     }
 
 

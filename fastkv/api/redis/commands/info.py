@@ -15,7 +15,6 @@ from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import select_known
 from fastkv.api.redis.commands.replication import master_info, replication_info, sentinel_info
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
-from fastkv.api.redis.modules import INFO_MODULE
 from fastkv.api.redis.replies import Reply, VerbatimString
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.service.maintenance import describe_quotas
@@ -258,7 +257,7 @@ SECTIONS: Mapping[str, Callable[[Viewer], Fields]] = {
     "Stats": _stats,
     "Replication": lambda viewer: master_info(viewer.service.applied_index),
     "CPU": _cpu,
-    "Modules": lambda viewer: {"module": INFO_MODULE},
+    "Modules": lambda viewer: {},
     "Commandstats": _command_stats,
     "Errorstats": _error_stats,
     "Latencystats": _latency_stats,

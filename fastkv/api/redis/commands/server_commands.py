@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from fastkv._core.redis.declarations.command_spec import CONTAINER, Spec
 from fastkv.api.redis.command_table import Command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
-from fastkv.api.redis.modules import MODULES
 from fastkv.api.redis.replies import CommandError, Reply
 from fastkv.api.redis.session import Session
 
@@ -37,7 +36,7 @@ async def wait_aof(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def list_modules(session: Session, arguments: Sequence[bytes]) -> Reply:
     """MODULE LIST: name RedisJSON, whose commands are built in, because clients look for it here."""
-    return MODULES
+    return [{b"name": b"ReJSON", b"ver": 80200, b"path": b"", b"args": []}]
 
 
 async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:

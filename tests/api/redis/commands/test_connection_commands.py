@@ -80,7 +80,7 @@ def test_hello_changes_the_protocol_and_identifies_the_server(conn: Client) -> N
         b"id": conn("client id"),
         b"mode": b"standalone",
         b"role": b"master",
-        b"modules": conn("module list"),
+        b"modules": [],
     }
     assert conn("reset") == b"RESET"
     assert conn.raw("client getname") == b"$-1\r\n"

@@ -49,8 +49,3 @@ def test_permissions_cover_every_key(secured):
     assert bob.replies("json.get app:k", "json.set app:w $ 2") == [b"1", OK]
     denied = "json.set app:k $ 2", "json.mget app:k secret .", "json.mset app:w $ 1 secret $ 2", "json.debug memory s"
     assert bob.replies(*denied) == ["NOPERM"] * 4
-
-
-def test_each_report_of_modules_has_json(conn):
-    assert conn("hello 3")[b"modules"][0][b"name"] == conn("module list")[0][b"name"] == b"ReJSON"
-    assert b"\r\nmodule:name=ReJSON,ver=80200," in conn.raw("info modules")
