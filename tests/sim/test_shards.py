@@ -161,6 +161,8 @@ BUGS = {
     ),
 }  # fmt: skip
 SLOW_BUGS = {"a standby expires keys", "the source takes its slots back alone"}
+FIRST_SEEDS = {"a standby's new member serves the reads from before its snapshot": 2}
+"""Half of the seeds catch this bug early. The others take much longer."""
 
 
 @pytest.mark.interpreted
@@ -170,7 +172,10 @@ SLOW_BUGS = {"a standby expires keys", "the source takes its slots back alone"}
 def test_a_planted_bug_is_caught(name):
     patch, violation, options = BUGS[name]
     with patch, pytest.raises(Violation, match=violation):
-        [Deployment(seed, **{"faults": False, "cancels": 0, "rivals": 0} | options).run(1) for seed in range(40)]
+        [
+            Deployment(seed, **{"faults": False, "cancels": 0, "rivals": 0} | options).run(1)
+            for seed in range(FIRST_SEEDS.get(name, 0), 40)
+        ]
 
 
 @pytest.mark.interpreted
